@@ -124,6 +124,7 @@ impl Cluster {
                 data_address: None,
                 version: String::new(),
                 level: State::LEVEL,
+                witness: false,
             },
         });
         for first in (0..routes).step_by(LISTENERS) {

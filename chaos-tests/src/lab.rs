@@ -22,6 +22,7 @@ pub mod site;
 mod stopwatch;
 pub mod transparency;
 pub mod truth;
+pub mod witness;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -194,7 +195,11 @@ impl Lab {
         if let Setup::Mutant(part) = setup {
             lab.launch = Launch::mutant(part);
         }
-        (0..layout.members).for_each(|_| lab.add_member());
+        let has_witness = lab.has(Feature::Witness);
+        (u8::from(has_witness)..layout.members).for_each(|_| lab.add_member());
+        if has_witness {
+            lab.add_witness();
+        }
         lab.wait_for_voters();
         lab
     }
@@ -223,9 +228,11 @@ impl Lab {
         self.run(node);
     }
 
-    fn wait_for_voters(&self) {
+    /// Waits until every member votes, a witness too.
+    pub fn wait_for_voters(&self) {
+        let voters = self.members.len() + usize::from(self.has(Feature::Witness));
         for node in &self.members {
-            wait::until("every member votes", || self.api(*node).voters(self.members.len()));
+            wait::until("every member votes", || self.api(*node).voters(voters));
         }
     }
 
@@ -239,7 +246,7 @@ impl Lab {
         launcher
     }
 
-    /// The nodes that have joined.
+    /// The nodes that have joined, without a witness.
     pub fn members(&self) -> &[u8] {
         &self.members
     }

@@ -69,6 +69,15 @@ fn bgp_survives_the_loss_of_either_cable_and_of_raft() {
 }
 
 #[test]
+fn two_nodes_and_a_witness() {
+    let steps = [
+        (Some(Change::Move(1)), Fault::PowerCut),
+        (Some(Change::DrainAndUpgrade(3)), Fault::Cut(Cable::Back)),
+    ];
+    assert_ok(Network::Layer2, Profile::of([Feature::Witness]), &steps);
+}
+
+#[test]
 fn silent_failure_is_caught() {
     let (report, journal) = run(Network::Layer2, Profile::default(), &[(None, Fault::Blackhole)]);
     assert_eq!(report.verdict, Verdict::Violated, "{report}\n{journal}");

@@ -5,6 +5,7 @@
 
 mod modes;
 mod provider;
+mod witness;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -176,6 +177,10 @@ impl Fixture for Scene {
             self.lab.must(node, "chmod a+x /etc/guideway/move-address");
         }
         self.lab.restore(snapshot);
+    }
+
+    fn check(&self, since: std::time::SystemTime) {
+        self.lab.check(since);
     }
 
     fn diagnostics(&self) -> String {

@@ -63,6 +63,7 @@ async fn start(directory: &Path) -> anyhow::Result<Vec<Consensus>> {
             data_address: None,
             version: String::new(),
             level: guideway_model::State::LEVEL,
+            witness: false,
         };
         let data_dir = directory.join(&facts.name);
         match nodes.first() {

@@ -265,6 +265,7 @@ mod tests {
             data_address: None,
             version: "0.1.0".to_owned(),
             level: State::LEVEL,
+            witness: false,
         };
         state.apply(Proposal {
             time: UnixMillis(7),

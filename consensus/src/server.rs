@@ -162,6 +162,11 @@ impl Consensus {
         self.node.context.node_id()
     }
 
+    /// Whether this node joined as a witness, which votes and serves no traffic.
+    pub fn is_witness(&self) -> bool {
+        self.node.context.identity.witness
+    }
+
     /// Where the transport between nodes listens.
     pub fn peer_address(&self) -> SocketAddr {
         self.node.peer_address
@@ -415,7 +420,8 @@ async fn open_store(context: &Arc<Context>, supervisor: &Supervisor) -> Result<S
 }
 
 /// Loads the credentials and the stored member list. Blocks on the disk.
-fn open(identity: Identity, config: Config) -> Result<Arc<Context>, CredentialsError> {
+fn open(identity: Identity, mut config: Config) -> Result<Arc<Context>, CredentialsError> {
+    config.facts.witness = identity.witness;
     let subject = config.names.subject(&identity);
     let credentials = Credentials::open(&config.data_dir, subject, config.tuning.certificate_life)?;
     let fetched: MemberList = directory::IdentityDirectory::of(&config.data_dir).read_json(directory::MEMBERS)?;

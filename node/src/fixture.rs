@@ -18,6 +18,7 @@ pub(crate) fn facts(name: &str) -> NodeInfo {
         data_address: None,
         version: "0.1.0".to_owned(),
         level: State::LEVEL,
+        witness: false,
     }
 }
 

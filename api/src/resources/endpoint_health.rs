@@ -218,7 +218,10 @@ impl Row<'_> {
         let unknown = Verdict::default();
         let health = state.verdict(&self.watched).unwrap_or(&unknown);
         let timestamp = |time: UnixMillis| (time > UnixMillis(0)).then(|| Timestamp::from(time));
-        let live = state.nodes().filter(|(_, record)| record.live);
+        let abstains = |id: &_, record: &NodeRecord| record.facts.witness && !health.votes.contains_key(id);
+        let live = state
+            .nodes()
+            .filter(|(id, record)| record.live && !abstains(id, record));
         let nodes = live.map(|(id, record)| node_vote(record, health, health.votes.get(&id)));
         HealthStatus {
             health: if health.down { Health::Down } else { Health::Up },

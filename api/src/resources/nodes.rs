@@ -125,6 +125,7 @@ fn status(node: &NodeView, state: &State) -> NodeStatus {
     NodeStatus {
         id: node.id.0,
         role: node.role.into(),
+        witness: info.witness,
         live: node.record.live,
         version: info.version.clone(),
         supported_level: info.level,

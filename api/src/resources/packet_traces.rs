@@ -50,7 +50,7 @@ pub(crate) async fn create(
         after: spec.cursors.get(&node).copied(),
         stop: spec.stop,
     };
-    let live = state.nodes().filter(|(_, record)| record.live);
+    let live = state.serving_nodes().filter(|(_, record)| record.live);
     let queries = live.map(|(node, _)| (node, query(node))).collect();
     let responses = server.cluster.trace(queries).await;
     warnings.extend(filter_warning(server.cluster.plan().as_deref(), &spec.filter));
@@ -85,7 +85,7 @@ fn check_access(state: &State, caller: &Caller, namespace: Option<&str>) -> Resu
 
 fn status(state: &State, mut responses: BTreeMap<NodeId, TraceResponse>, mut cursors: Cursors) -> TraceStatus {
     let (mut nodes, mut events) = (Vec::new(), Vec::<EventEntry>::new());
-    for (node, record) in state.nodes() {
+    for (node, record) in state.serving_nodes() {
         let (name, mut lost) = (&record.facts.name, 0);
         let problem = |state: NodeState, message: &str| (state, Some(message.to_owned()));
         let (state, message) = match responses.remove(&node) {

@@ -143,7 +143,7 @@ async fn page(
         "their statistics are missing",
     ));
 
-    let members = state.nodes().filter(|(node, _)| is_wanted(*node));
+    let members = state.serving_nodes().filter(|(node, _)| is_wanted(*node));
     let times = HistoryTimes {
         requested: requested_at,
         complete_since: members

@@ -177,6 +177,7 @@ fn facts(name: &str) -> NodeInfo {
         data_address: Some([127, 0, 0, 1].into()),
         version: "0.1.0".to_owned(),
         level: State::LEVEL,
+        witness: false,
     }
 }
 

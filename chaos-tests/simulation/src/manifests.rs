@@ -45,6 +45,7 @@ pub(crate) fn facts(number: usize) -> NodeInfo {
         data_address: None,
         version: String::new(),
         level: State::LEVEL,
+        witness: false,
     }
 }
 

@@ -87,6 +87,10 @@ pub fn run(config: &Config, steps: impl IntoIterator<Item = Step>, journal: &mut
         if !goes_on || !is_complete {
             break;
         }
+        let step = match config.profile.has(Feature::Witness) {
+            true => step.for_a_pair(),
+            false => step,
+        };
         let (seconds, known) = (began.elapsed().as_secs(), run.violations.len());
         note(journal, &format!("{seconds} s, step {number}: {step:?}"));
         is_complete = catch_unwind(AssertUnwindSafe(|| run.step(&step))).is_ok();
@@ -226,9 +230,10 @@ impl Run {
             wait::until("every node votes", || self.site.lab.api(node).voters(NODES.len()));
         }
         self.site.wait_for_members();
-        for node in NODES {
+        let members = self.site.lab.members();
+        for &node in members {
             let metric = "guideway_forwarding_peers_synchronized";
-            self.site.wait_sample(&[node], metric, &[], 2.0);
+            self.site.wait_sample(&[node], metric, &[], (members.len() - 1) as f64);
             let stale = wait::until("only diagnoses of routes are left", || {
                 match causes::read(&self.site.lab.api(node)) {
                     Ok(causes) if causes.iter().all(|cause| cause.starts_with(causes::DIAGNOSIS)) => Ok(causes),

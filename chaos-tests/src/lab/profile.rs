@@ -23,10 +23,12 @@ pub enum Feature {
     TwoNics,
     /// Endpoints are a millisecond away. Over veth they answer before the next packet is sent, which hides races.
     Distance,
+    /// The last node is a witness: 40 ms away, and not on the data network.
+    Witness,
 }
 
 impl Feature {
-    /// Every feature.
+    /// Every feature of the hosts and their cables.
     pub const ALL: [Feature; 7] = [
         Feature::Firewalld,
         Feature::Networkd,
@@ -46,6 +48,7 @@ impl Feature {
             Feature::Tcx => "tcx",
             Feature::TwoNics => "two-nics",
             Feature::Distance => "distance",
+            Feature::Witness => "witness",
         }
     }
 }
@@ -96,8 +99,8 @@ impl FromStr for Profile {
 
     fn from_str(text: &str) -> Result<Profile, String> {
         let feature = |name: &str| {
-            let found = Feature::ALL.into_iter().find(|feature| feature.name() == name);
-            let all = Profile::of(Feature::ALL);
+            let all = Profile::of(Feature::ALL.into_iter().chain([Feature::Witness]));
+            let found = all.0.iter().copied().find(|feature| feature.name() == name);
             found.ok_or_else(|| format!("unknown host feature {name:?}; use none, or some of {all}"))
         };
         let names = text.split(',').filter(|_| text != "none");

@@ -18,7 +18,7 @@ const LEVEL_7_VERSION: u32 = 2;
 /// The version at cluster level 8.
 const LEVEL_8_VERSION: u32 = 3;
 
-/// The version at the newest level. The fields are the same; the number stops older binaries.
+/// The version at the newest level. The number stops older binaries.
 const VERSION: u32 = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +32,9 @@ pub(crate) struct Identity {
     pub(crate) name: String,
     /// Whether the store has been created. A missing store is an error from then on.
     pub(crate) started: bool,
+    /// Whether the node joined as a witness.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) witness: bool,
 }
 
 impl Identity {
@@ -43,6 +46,7 @@ impl Identity {
             cluster,
             name,
             started: false,
+            witness: false,
         }
     }
 

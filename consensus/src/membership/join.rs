@@ -341,10 +341,10 @@ pub async fn join(data_dir: &Path, joining: Joining) -> Result<NodeId, JoinError
     for member in members {
         match request_join(member, &joining, &key).await {
             Ok(admission) => {
-                let name = facts.name.clone();
+                let facts = facts.clone();
                 let written = tokio::task::spawn_blocking({
                     let (data_dir, dir) = (data_dir.to_owned(), dir.clone());
-                    move || store_admission(&data_dir, &dir, name, admission)
+                    move || store_admission(&data_dir, &dir, facts, admission)
                 });
                 return written.await.map_err(|error| io(std::io::Error::other(error)))?;
             }
@@ -467,7 +467,7 @@ fn with_remedy(error: &CallError) -> String {
 fn store_admission(
     data_dir: &Path,
     dir: &IdentityDirectory,
-    name: String,
+    facts: NodeInfo,
     admission: Given,
 ) -> Result<NodeId, JoinError> {
     write_authority(dir, &admission.authority, &admission.authority_key)?;
@@ -480,8 +480,12 @@ fn store_admission(
     dir.sealing_keys()?;
     dir.write(directory::NODE_CERTIFICATE, &admission.certificate)?;
     dir.write_json(directory::MEMBERS, &admission.roster)?;
-    let written = Identity::new(admission.node, admission.cluster, name).write(data_dir);
-    written.map_err(|source| JoinError::Io {
+    let mut identity = Identity::new(admission.node, admission.cluster, facts.name);
+    if facts.witness {
+        identity.witness = true;
+        identity.raise_to(guideway_model::State::WITNESSES);
+    }
+    identity.write(data_dir).map_err(|source| JoinError::Io {
         path: data_dir.to_owned(),
         source,
     })?;

@@ -65,6 +65,15 @@ pub(crate) async fn watch_members(context: Arc<Context>, proposer: Arc<Proposer>
             tracing::warn!(to = context.applied.name_of(to), path = ?context.config.data_dir, "transferred leadership: this node's disk is full");
             continue;
         }
+        if context.identity.witness
+            && let Ok(to) = leadership::transfer_leadership(&context, TransferReason::Voluntary).await
+        {
+            tracing::info!(
+                to = context.applied.name_of(to),
+                "transferred leadership: this node is a witness"
+            );
+            continue;
+        }
         readmit_reverted(&context, &metrics, &mut reported);
         let state = context.applied.current().state;
         let (unreachable, may_mark_down) = ping_members(&context, &state, watchdog, timeout / PINGS_PER_TIMEOUT).await;

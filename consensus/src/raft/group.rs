@@ -72,16 +72,26 @@ impl Group {
             .is_some_and(|matched| matched + PROMOTION_LAG >= self.last)
     }
 
-    /// The other live, caught-up voters, by descending match index, with draining nodes last.
+    /// The other live, caught-up voters, by descending match index, with draining nodes and then witnesses last.
     pub(crate) fn successors(&self, state: &State, reason: TransferReason) -> Vec<u64> {
         let drained: BTreeSet<u64> = state.draining_nodes().map(|(node, _)| node.0).collect();
         // Two draining nodes would pass leadership back and forth.
         let spares_drained = reason == TransferReason::Voluntary && drained.contains(&self.leader);
+        let witnesses: BTreeSet<u64> = state.witnesses().map(|node| node.0).collect();
+        let spares_drained = spares_drained && !witnesses.contains(&self.leader);
         let live = |node: &&u64| state.node(NodeId(**node)).is_some_and(|record| record.live);
         let others = self.voters.iter().filter(|node| **node != self.leader).filter(live);
         let eligible = others.filter(|node| self.has_caught_up(**node) && !(spares_drained && drained.contains(*node)));
         let mut eligible: Vec<u64> = eligible.copied().collect();
-        eligible.sort_by_key(|node| (drained.contains(node), Reverse(self.matched.get(node))));
+        // A witness would hand leadership straight back.
+        eligible.retain(|node| reason == TransferReason::Leaving || !witnesses.contains(node));
+        eligible.sort_by_key(|node| {
+            (
+                witnesses.contains(node),
+                drained.contains(node),
+                Reverse(self.matched.get(node)),
+            )
+        });
         eligible
     }
 
@@ -141,6 +151,7 @@ mod tests {
             data_address: None,
             version: String::new(),
             level: State::LEVEL,
+            witness: false,
         }
     }
 

@@ -319,6 +319,7 @@ pub(crate) fn facts(name: &str, peer_address: SocketAddr) -> NodeInfo {
         data_address: None,
         version: "0.0.0".to_owned(),
         level: State::LEVEL,
+        witness: false,
     }
 }
 

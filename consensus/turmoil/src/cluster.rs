@@ -279,6 +279,7 @@ impl Member {
             data_address: None,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             level: State::LEVEL,
+            witness: false,
         }
     }
 }

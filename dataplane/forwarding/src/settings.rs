@@ -42,6 +42,8 @@ pub struct Cluster {
     pub held: BTreeSet<IpAddr>,
     /// Those of them that a hosting provider may route to another node, so that probes from them prove nothing.
     pub unrouted: BTreeSet<IpAddr>,
+    /// Whether a peer that is not live has no share of the cluster's limits: a witness confirms that this node is in the majority.
+    pub is_liveness_confirmed: bool,
 }
 
 /// Another member.

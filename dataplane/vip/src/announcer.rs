@@ -61,6 +61,8 @@ pub struct Settings {
 pub struct HookSettings {
     /// The peer address of each other member, to which routed heartbeats go. BGP addresses use them too.
     pub peers: BTreeSet<IpAddr>,
+    /// The members that only vote. They are on no link, and take part in the elections for these addresses alone.
+    pub witnesses: BTreeSet<NodeId>,
     /// The hooks that this node cannot run, by name, each with the cause.
     pub unusable: BTreeMap<String, String>,
     /// The timing of calls.

@@ -63,6 +63,16 @@ pub struct Membership {
     pub leaving: Option<MoveReason>,
 }
 
+impl Membership {
+    pub(crate) fn without(&self, nodes: &BTreeSet<NodeId>) -> Membership {
+        Membership {
+            members: &self.members - nodes,
+            voters: &self.voters - nodes,
+            ..*self
+        }
+    }
+}
+
 /// The packets to send after a [`Segment::step`].
 #[derive(Debug, Default)]
 pub struct Actions {

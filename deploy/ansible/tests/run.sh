@@ -58,7 +58,7 @@ on() { ssh -n -F "$work/ssh_config" "192.0.2.$1" "$2"; }
 # package REVISION
 package() {
   GUIDEWAY_BINARY=${GUIDEWAY_BINARY:-${CARGO_TARGET_DIR:-target}/debug/guideway} PACKAGE_DIR=$work/packages PACKAGE_REVISION=$1 \
-    PACKAGE_GZIP_LEVEL=1 DEBEMAIL=test@example.com PACKAGE_SIGNING_KEY=test@example.com scripts/package.sh >/dev/null
+    PACKAGE_FORMATS=deb PACKAGE_GZIP_LEVEL=1 DEBEMAIL=test@example.com PACKAGE_SIGNING_KEY=test@example.com scripts/package.sh >/dev/null
   deb=$(echo "$work"/packages/guideway_*-"$1"_*.deb)
   version=$(dpkg-deb --field "$deb" Version)
 }
@@ -97,6 +97,7 @@ start_box() {
 inventory() {
   local number hosts=''
   for number in $(seq "$1"); do hosts+="box-$number: {ansible_host: 192.0.2.$number}, "; done
+  hosts=${hosts/192.0.2.4/192.0.2.4, guideway_witness: true}
   echo "guideway: {hosts: {$hosts}, vars: {ansible_become: false, guideway_manifests: [$work/route.yaml], $2}}" >"$work/inventory.yml"
 }
 
@@ -177,6 +178,7 @@ extends_the_cluster() {
   inventory 4 "$source"
   play --limit box-4
   [[ $(live_nodes) == 4 ]]
+  [[ $(on 1 'guideway status --output json' | grep --count '"witness": true') == 1 ]]
   play
   changed_nothing
   sed -i 's/port: 7007/port: 7008/' "$work/route.yaml"
@@ -185,7 +187,7 @@ extends_the_cluster() {
   fails play
   logged 'no endpoint responds'
   [[ $(on 1 'guideway get backend echo -o yaml') == *7007* ]]
-  echo 'ok: a host joins with --limit, and a manifest that stops traffic is rolled back'
+  echo 'ok: a witness joins with --limit, and a manifest that stops traffic is rolled back'
 }
 
 connections=()

@@ -38,6 +38,9 @@ pub struct NodeInfo {
     pub version: String,
     /// Highest cluster level the binary supports.
     pub level: u32,
+    /// Whether the node only votes, and serves no traffic.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub witness: bool,
 }
 
 #[doc(hidden)]

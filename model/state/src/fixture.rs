@@ -51,6 +51,7 @@ pub(crate) fn facts_at(level: u32, name: &str) -> NodeInfo {
         data_address: Some("192.0.2.1".parse().expect("an address")),
         version: "0.1.0".to_owned(),
         level,
+        witness: false,
     }
 }
 

@@ -233,6 +233,18 @@ impl State {
         self.nodes.iter().map(|(id, record)| (*id, record))
     }
 
+    /// The members that are not witnesses, by ID.
+    pub fn serving_nodes(&self) -> impl Iterator<Item = (NodeId, &NodeRecord)> {
+        self.nodes().filter(|(_, record)| !record.facts.witness)
+    }
+
+    /// The members that only vote, by ID.
+    pub fn witnesses(&self) -> impl Iterator<Item = NodeId> {
+        self.nodes()
+            .filter(|(_, record)| record.facts.witness)
+            .map(|(id, _)| id)
+    }
+
     /// One member.
     pub fn node(&self, id: NodeId) -> Option<&NodeRecord> {
         self.nodes.get(&id)

@@ -69,7 +69,7 @@ pub(crate) fn reachable_addresses(
     held: &BTreeSet<SocketKey>,
 ) -> Vec<GatewayStatusAddress> {
     let mut addresses = BTreeSet::new();
-    for (_, node) in state.nodes().filter(|(_, node)| node.live) {
+    for (_, node) in state.serving_nodes().filter(|(_, node)| node.live) {
         for socket in held {
             if node.binds.get(socket) == Some(&BindResult::Bound) {
                 addresses.extend(reached_at(socket.address, node));

@@ -44,7 +44,7 @@ impl Binds {
     /// they serve no traffic.
     pub(crate) fn of(state: &dyn StateView, sockets: &BTreeSet<SocketKey>) -> Binds {
         let mut binds = Binds::default();
-        for (_, node) in state.nodes().filter(|(_, node)| node.live) {
+        for (_, node) in state.serving_nodes().filter(|(_, node)| node.live) {
             binds.live += 1;
             binds.add_node(node, sockets);
         }

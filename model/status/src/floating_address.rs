@@ -143,7 +143,7 @@ pub(crate) fn announced(state: &dyn StateView, address: IpAddr) -> Derived {
     }
     let drained: Vec<NodeId> = state.draining_nodes().map(|(node, _)| node).collect();
     let mut candidates = state
-        .nodes()
+        .serving_nodes()
         .filter(|(node, record)| record.live && !drained.contains(node));
     if candidates.any(|(node, _)| problems.iter().all(|(other, ..)| *other != node)) {
         let message = match has_hook(state, address) {

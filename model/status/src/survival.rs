@@ -40,7 +40,7 @@ pub(crate) fn of_route(
             listener: ListenerName::of(&owner.key, &listener.name),
             route,
         });
-        for (_, node) in state.nodes().filter(|(_, node)| node.live) {
+        for (_, node) in state.serving_nodes().filter(|(_, node)| node.live) {
             let [of_route, of_listener] = subjects
                 .each_ref()
                 .map(|subject| node.findings.get(subject).into_iter().flatten());

@@ -50,6 +50,11 @@ pub trait StateView {
     /// All members, by ID.
     fn nodes(&self) -> Iter<'_, (NodeId, &NodeRecord)>;
 
+    /// The members that are not witnesses, by ID.
+    fn serving_nodes(&self) -> Iter<'_, (NodeId, &NodeRecord)> {
+        Box::new(self.nodes().filter(|(_, node)| !node.facts.witness))
+    }
+
     /// Looks up a member.
     fn node(&self, id: NodeId) -> Option<&NodeRecord>;
 
@@ -194,7 +199,7 @@ pub trait StateView {
 
     /// Whether some node is live and no live node has this address.
     fn is_on_no_node(&self, address: IpAddr) -> bool {
-        let mut live = self.nodes().filter(|(_, node)| node.live).peekable();
+        let mut live = self.serving_nodes().filter(|(_, node)| node.live).peekable();
         live.peek().is_some() && live.all(|(_, node)| node.nonlocal_addresses.contains(&address))
     }
 

@@ -124,10 +124,22 @@ pub fn local_client(config: &Config) -> Result<LocalClient, LocalClientError> {
 
 /// Joins through the peer address `member`, or those in the token, and initializes the data directory.
 pub async fn join(config: &Config, token: &JoinToken, member: Option<&str>) -> Result<NodeId, JoinError> {
+    join_as(config, token, member, false).await
+}
+
+/// [`join`] as a witness, which votes and serves no traffic.
+pub async fn join_as_witness(config: &Config, token: &JoinToken, member: Option<&str>) -> Result<NodeId, JoinError> {
+    join_as(config, token, member, true).await
+}
+
+async fn join_as(config: &Config, token: &JoinToken, member: Option<&str>, witness: bool) -> Result<NodeId, JoinError> {
     let joining = Joining {
         token: token.clone(),
         member: member.map(str::to_owned),
-        facts: node_info::node_info(config),
+        facts: guideway_model::node::NodeInfo {
+            witness,
+            ..node_info::node_info(config)
+        },
         names: node_info::names(config),
     };
     let joined = consensus::join(&config.data_dir, joining).await;

@@ -26,6 +26,7 @@ pub fn node_info(config: &Config) -> NodeInfo {
         data_address: config.data.address,
         version: VERSION.to_owned(),
         level: State::LEVEL,
+        witness: false,
     }
 }
 

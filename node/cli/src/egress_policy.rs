@@ -147,7 +147,7 @@ impl Sources {
         let nat_sources = floating.iter().filter(|address| address.status.home.is_some());
         let mut all: BTreeSet<IpAddr> = nat_sources.filter_map(FloatingAddress::address).collect();
         let mut sources = Sources::default();
-        for node in nodes["items"].as_array().map(Vec::as_slice).unwrap_or_default() {
+        for node in guideway_client::nodes::items(nodes).filter(|node| node["status"]["witness"] != true) {
             match node["status"]["sourceAddresses"].as_array() {
                 Some(addresses) => all.extend(
                     addresses

@@ -121,7 +121,7 @@ enum Command {
     BgpConfig(BgpConfigArgs),
     #[command(flatten)]
     Objects(objects::Task),
-    /// Create or update objects from manifests, atomically
+    /// Create or update up to 1000 objects from manifests, atomically
     Apply(ApplyCommand),
     #[command(flatten)]
     History(history::Task),
@@ -208,6 +208,9 @@ struct JoinArgs {
     /// peer.listen of the member to contact. Default: the addresses in the token
     #[arg(long, value_name = "HOST:PORT", value_parser = host_and_port)]
     member: Option<String>,
+    /// Only vote, and serve no traffic: the third member beside two servers
+    #[arg(long)]
+    witness: bool,
 }
 
 #[derive(Debug, Args)]
@@ -433,7 +436,11 @@ async fn init(args: SetupArgs) -> Result<(), Failure> {
 async fn join(args: JoinArgs) -> Result<(), Failure> {
     let mut setup = args.setup.prepare()?;
     let token = JoinToken::parse(&args.token).map_err(Failure::Token)?;
-    let joined = membership::join(&setup.config, &token, args.member.as_deref()).await;
+    let member = args.member.as_deref();
+    let joined = match args.witness {
+        true => membership::join_as_witness(&setup.config, &token, member).await,
+        false => membership::join(&setup.config, &token, member).await,
+    };
     let node = with_owner_restored(&setup.config, joined)?;
     print(&setup.commit()?)?;
     print(&output::joined(&setup.config, &setup.path, node))

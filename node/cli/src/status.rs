@@ -26,6 +26,11 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Listener conditions that indicate a problem unless they are `True`.
 const WANTED_CONDITIONS: [&str; 3] = ["Accepted", "ResolvedRefs", "Programmed"];
 
+const TWO_VOTERS: &str = "\
+With two voters, losing either loses the quorum. The other keeps serving and takes over Layer 2 addresses,
+but accepts no changes, calls no hook and closes single-writer routes. Add a third: `guideway join --witness`.
+";
+
 /// Why there is no status, or only an old one.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StatusError {
@@ -204,6 +209,9 @@ impl Report {
                 text += &format!("{} runs on {}: {}.\n", node.name, driver.name, driver.reason);
             }
         }
+        if self.nodes.iter().filter(|node| node.votes()).count() == 2 {
+            text += TWO_VOTERS;
+        }
         text += &self.upgrade_notice().unwrap_or_default();
         if !self.addresses.is_empty() {
             text += &format!("\n{}", address::table(&self.addresses));
@@ -211,7 +219,10 @@ impl Report {
         text += &writers::table(&self.writers);
         text += &survival::summary(
             &self.survival,
-            self.nodes.iter().filter(|node| node.live == Some(true)).count(),
+            self.nodes
+                .iter()
+                .filter(|node| node.live == Some(true) && !node.witness)
+                .count(),
         );
         text += &firewall::notice(&self.unfiltered_routes);
         text += &self.problem_list();

@@ -18,6 +18,9 @@ pub struct NodeRow {
     pub id: Option<u64>,
     /// `leader`, `follower` or `learner`.
     pub role: String,
+    /// Whether it only votes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub witness: bool,
     pub live: Option<bool>,
     /// Where listeners without an address of their own are bound, or `all`.
     pub address: String,
@@ -67,6 +70,7 @@ impl NodeRow {
             name: object["metadata"]["name"].as_str().unwrap_or_default().to_owned(),
             id: status["id"].as_u64(),
             role: text("role").unwrap_or_default(),
+            witness: status["witness"] == true,
             live: status["live"].as_bool(),
             address: text("dataAddress").unwrap_or_else(|| "all".to_owned()),
             peer_host: text("peerAddress")
@@ -103,7 +107,10 @@ impl NodeRow {
         [
             self.name.clone(),
             number(self.id),
-            self.role.clone(),
+            match self.witness && self.role == "follower" {
+                true => "witness".to_owned(),
+                false => self.role.clone(),
+            },
             live.to_owned(),
             if self.address == "all" {
                 text(&self.peer_host)

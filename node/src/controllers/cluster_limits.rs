@@ -10,9 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use guideway_consensus::Consensus;
+use guideway_consensus::{Consensus, LeaderContact};
 use guideway_dataplane::ClusterLimits;
-use guideway_model::NodeId;
+use guideway_model::{NodeId, State};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
@@ -36,7 +36,10 @@ pub(crate) async fn run(consensus: Consensus, limits: ClusterLimits) {
     loop {
         let delay = limits.next_round();
         if delay == Some(Duration::ZERO) {
-            let members: Vec<NodeId> = states.borrow().state.nodes().map(|(member, _)| member).collect();
+            let state = states.borrow().state.clone();
+            let is_confirmed = is_liveness_confirmed(&consensus, &state);
+            let sharing = state.serving_nodes().filter(|(_, record)| record.live || !is_confirmed);
+            let members: Vec<NodeId> = sharing.map(|(member, _)| member).collect();
             let round = limits.begin_round(&members);
             let request = (round.report.sequence, Bytes::from(round.report.encode()));
             let peers = round.peers.into_iter();
@@ -48,6 +51,12 @@ pub(crate) async fn run(consensus: Consensus, limits: ClusterLimits) {
             () = sleep(delay.unwrap_or_default()), if delay.is_some() => {}
         }
     }
+}
+
+/// Whether a node that is not live loses its share. A witness exchanges no counts, so of two nodes beside it the one with a
+/// leader is the majority.
+pub(super) fn is_liveness_confirmed(consensus: &Consensus, state: &State) -> bool {
+    state.witnesses().next().is_some() && matches!(consensus.leader_contact(), LeaderContact::Current)
 }
 
 async fn exchange(consensus: &Consensus, limits: &ClusterLimits, peer: NodeId, (round, request): (u64, Bytes)) {

@@ -95,10 +95,10 @@ impl Floating {
             key_rotation::update_heartbeats(keyrings, Arc::clone(&announcer)),
         ));
         let data_path = sources.data_path.clone();
-        tasks.spawn(until(
-            stop,
-            eligibility::follow(consensus.clone(), data_path, Arc::clone(&announcer), view.clone()),
-        ));
+        if !consensus.is_witness() {
+            let follow = eligibility::follow(consensus.clone(), data_path, Arc::clone(&announcer), view.clone());
+            tasks.spawn(until(stop, follow));
+        }
         let (bgp_publisher, bgp_states) = watch::channel(bgp_sessions::BgpStates::new());
         let (data_path, daemon) = (sources.data_path.clone(), sources.bgp_daemon.clone());
         tasks.spawn(until(

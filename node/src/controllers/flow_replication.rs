@@ -36,10 +36,10 @@ pub(crate) async fn run(consensus: Consensus, replicas: Arc<FlowReplicas>) {
             _ = ticks.tick() => {
                 let state = states.borrow().state.clone();
                 // Older nodes can decode neither the stream nor the reason `replica` in a session listing.
-                if state.level() >= State::QUIC && state.nodes().nth(1).is_some() {
+                if state.level() >= State::QUIC && state.serving_nodes().nth(1).is_some() {
                     let wake = changes.clone();
                     replicas.enable(move || wake.send_replace(()));
-                    let new = state.nodes().map(|(peer, _)| peer).filter(|peer| served.insert(*peer));
+                    let new = state.serving_nodes().map(|(peer, _)| peer).filter(|peer| served.insert(*peer));
                     streams.extend(new.map(|peer| push(&consensus, &replicas, peer, changes.subscribe())));
                 }
                 if replicas.has_records_of_peers() {

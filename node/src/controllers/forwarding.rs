@@ -84,7 +84,7 @@ pub(crate) fn cluster(state: &State, node: NodeId, view: &View, resolved: &BTree
             .map(|socket| socket.ip())
             .or(resolved.get(peer).copied())
     };
-    let peers = state.nodes().filter(|(other, _)| *other != node);
+    let peers = state.serving_nodes().filter(|(other, _)| *other != node);
     let peers = peers.map(|(other, record)| {
         (
             other,
@@ -100,6 +100,7 @@ pub(crate) fn cluster(state: &State, node: NodeId, view: &View, resolved: &BTree
         addresses,
         held: owned.map(|(address, _)| address).chain(routed).copied().collect(),
         unrouted: unrouted.map(|(address, _)| *address).collect(),
+        is_liveness_confirmed: false,
     }
 }
 
@@ -126,25 +127,31 @@ pub(crate) async fn follow(
         }
         // Most log entries are pins, which change neither objects nor members.
         let members: Vec<(NodeId, bool)> = state.nodes().map(|(member, record)| (member, record.live)).collect();
-        let inputs = Some((state.revision(), state.level(), members, view.clone()));
-        let cluster = (known != inputs).then(|| cluster(&state, node, &view, &resolved));
+        let is_liveness_confirmed = super::cluster_limits::is_liveness_confirmed(&consensus, &state);
+        let inputs = Some((
+            state.revision(),
+            state.level(),
+            members,
+            view.clone(),
+            is_liveness_confirmed,
+        ));
+        let cluster = (known != inputs).then(|| Cluster {
+            is_liveness_confirmed,
+            ..cluster(&state, node, &view, &resolved)
+        });
         known = inputs;
         is_used = !view.reports.is_empty() || forwarding.has_routes();
         let own = Arc::clone(&forwarding);
         let cookie_secret = (state.level() >= SYN_COOKIE_LEVEL).then(|| keyrings.borrow().active().syn_cookie_secret());
         let update = move || {
-            allow_listener_sources(&own, &state);
-            if state.level() >= SPREAD_RECORDS_LEVEL {
-                own.forwarder.spread_records();
-            }
-            if state.level() >= PATH_MTU_LEVEL {
-                own.forwarder.share_path_mtus();
-            }
+            follow_level(&own, &state);
             if let Some(cluster) = cluster {
                 own.forwarder.set_cluster(cluster);
                 own.update_failures();
             }
-            let probing = state.nodes().filter(|(_, record)| record.facts.level >= PROBING_LEVEL);
+            let probing = state
+                .serving_nodes()
+                .filter(|(_, record)| record.facts.level >= PROBING_LEVEL);
             own.forwarder.set_probing_peers(probing.map(|(peer, _)| peer).collect());
             own.forwarder.set_pins(Arc::new(state.pins().clone()));
             own.forwarder.set_cookie_secret(cookie_secret);
@@ -170,6 +177,17 @@ pub(crate) async fn follow(
             Ok(()) = views.changed() => {}
             _ = async { tokio::join!(ticks.tick(), async { if !is_used { wait_for_use(&mut states, &forwarding).await } }) } => {}
         }
+    }
+}
+
+/// Turns on what the cluster level allows.
+fn follow_level(forwarding: &Forwarding, state: &State) {
+    allow_listener_sources(forwarding, state);
+    if state.level() >= SPREAD_RECORDS_LEVEL {
+        forwarding.forwarder.spread_records();
+    }
+    if state.level() >= PATH_MTU_LEVEL {
+        forwarding.forwarder.share_path_mtus();
     }
 }
 

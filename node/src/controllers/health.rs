@@ -63,7 +63,7 @@ impl HealthTask {
             () = self.report() => {}
             () = self.avoid() => {}
             () = self.hurry() => {}
-            () = self.watch_isolation() => {}
+            () = self.watch_isolation(), if !self.consensus.is_witness() => {}
             () = closer.run() => {}
             () = self.fail_back() => {}
             () = nat_sources::check(self.data_path.forwarding()) => {}
@@ -213,7 +213,12 @@ impl HealthTask {
             return Vec::new();
         }
         let is_up = |watched: &CheckTarget| self.prober.local_health(watched).is_some_and(|opinion| opinion.up);
-        state.health_report(self.consensus.node_id(), self.incarnation, &self.prober.votes(), is_up)
+        // A witness may have no route to an endpoint, so only the checks that pass there mean something.
+        let votes = match self.consensus.is_witness() {
+            true => BTreeMap::new(),
+            false => self.prober.votes(),
+        };
+        state.health_report(self.consensus.node_id(), self.incarnation, &votes, is_up)
     }
 }
 

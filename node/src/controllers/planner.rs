@@ -164,6 +164,11 @@ impl Planner {
                 elapsed = %duration::format(started.elapsed()),
                 "plan sent to the data plane"
             );
+            if consensus.is_witness() {
+                // It compiles the plan only for its API.
+                data_plane.apply(Arc::new(Plan::new(plan.generation, plan.seed, Vec::new())));
+                return (plan, None);
+            }
             // So that the node serves the same if it crashes and starts alone.
             Handle::current().block_on(async {
                 tokio::time::timeout(SYNC_TIMEOUT, consensus.sync_commit_index())

@@ -129,7 +129,9 @@ async fn probe(data_path: &DataPath, ports: &[Port], plan: Option<&Plan>) -> Vec
 }
 
 fn next_live_node(state: &State, own: NodeId) -> Option<(NodeId, &NodeRecord)> {
-    let peers = state.nodes().filter(|(node, record)| record.live && *node != own);
+    let peers = state
+        .serving_nodes()
+        .filter(|(node, record)| record.live && *node != own);
     peers.min_by_key(|(node, _)| (*node < own, *node))
 }
 

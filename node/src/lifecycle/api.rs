@@ -69,7 +69,9 @@ pub(super) fn serve(
         }),
         served,
     };
-    servers.running.spawn(addresses.run(servers.stop.subscribe()));
+    if !consensus.is_witness() {
+        servers.running.spawn(addresses.run(servers.stop.subscribe()));
+    }
     let mut stop = servers.stop.subscribe();
     servers.running.spawn(async move {
         let stopped = async move {

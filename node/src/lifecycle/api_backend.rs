@@ -220,7 +220,7 @@ impl Cluster for ConsensusCluster {
             let state = self.data_path.state();
             // Older binaries cannot tell, so during an upgrade only the upgraded nodes are asked.
             let nodes = state
-                .nodes()
+                .serving_nodes()
                 .filter(|(_, node)| node.live && node.facts.level >= State::CONFIRMATIONS);
             let requests = nodes
                 .map(|(node, _)| (node, RpcRequest::Rollout(query.clone())))

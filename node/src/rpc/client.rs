@@ -36,11 +36,11 @@ impl RpcClient {
         self.live_nodes_where(|_, _| true)
     }
 
-    /// The live nodes whose ID and name satisfy `wanted`.
+    /// The live nodes, without witnesses, whose ID and name satisfy `wanted`.
     pub(crate) fn live_nodes_where(&self, wanted: impl Fn(NodeId, &str) -> bool) -> Vec<NodeId> {
         let applied = self.consensus.watch();
         let applied = applied.borrow();
-        let live = applied.state.nodes().filter(|(_, record)| record.live);
+        let live = applied.state.serving_nodes().filter(|(_, record)| record.live);
         let wanted = live.filter(|(node, record)| wanted(*node, &record.facts.name));
         wanted.map(|(node, _)| node).collect()
     }

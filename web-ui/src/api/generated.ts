@@ -1980,6 +1980,13 @@ export interface components {
             healthCheck?: components["schemas"]["dev.guideway.v1alpha1.EndpointHealthCheck"];
             /** @description While this quorum holds and the endpoint is up, it takes all new sessions, and the others take none. */
             quorum?: components["schemas"]["dev.guideway.v1alpha1.EndpointQuorum"];
+            /**
+             * Format: int32
+             * @description Replaces `circuitBreaker.perEndpoint.maxConnections` of a BackendTrafficPolicy. Without a `circuitBreaker`, no connection queues.
+             */
+            maxConnections?: number;
+            /** @description With `hostname`, uses only the addresses of this family, unless the name has none. */
+            preferredFamily?: components["schemas"]["dev.guideway.v1alpha1.PreferredFamily"];
         };
         /** @description Endpoints from DNS SRV records. */
         "dev.guideway.v1alpha1.SrvEndpoint": {
@@ -2014,7 +2021,41 @@ export interface components {
             agentPort?: number;
             /** @description Exempts the endpoint from the active check. Agent and passive checks still apply. */
             disabled?: boolean;
+            /** @description Replaces `passive`. */
+            passive?: components["schemas"]["dev.guideway.v1alpha1.PassiveHealthCheck"];
         };
+        /**
+         * @description Passive health checks (outlier detection): a node ejects an endpoint that refuses connections, times out, resets before its
+         *     first byte, or whose UDP port is unreachable.
+         */
+        "dev.guideway.v1alpha1.PassiveHealthCheck": {
+            /**
+             * Format: int32
+             * @description Consecutive failures after which the endpoint is ejected. Default 5.
+             */
+            consecutiveLocalOriginFailures?: number;
+            /**
+             * Format: int32
+             * @description Percentage of failed attempts within an interval at which the endpoint is ejected; needs at least 20 attempts. Default:
+             *     off.
+             */
+            failurePercentageThreshold?: number;
+            /** @description Interval over which attempts are counted for `failurePercentageThreshold`. Default 3s. */
+            interval?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
+            /** @description Duration of the first ejection; it doubles with each ejection that follows soon after. Default 30s. */
+            baseEjectionTime?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
+            /** @description Maximum duration of an ejection. Default 300s, or `baseEjectionTime` if that is longer. */
+            maxEjectionTime?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
+            /**
+             * Format: int32
+             * @description Maximum percentage of a backendRef's endpoints that may be ejected at once, counting those that the cluster has marked
+             *     down. Ejection also never leaves fewer than `panicThreshold`. Default 50.
+             */
+            maxEjectionPercent?: number;
+            /** @description Counts only failed connects, as nginx does, and not connections that the endpoint accepts and then resets. Default false. */
+            ignoreResets?: boolean;
+        };
+        "dev.guideway.v1alpha1.Duration": string;
         /** @description Elects an endpoint by the health of another Backend, such as Redis Sentinels whose check expects this endpoint's address. */
         "dev.guideway.v1alpha1.EndpointQuorum": {
             /**
@@ -2028,6 +2069,11 @@ export interface components {
              */
             minUp: number;
         };
+        /**
+         * @description The address family that an endpoint's hostname is resolved to.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.PreferredFamily": "IPv4" | "IPv6";
         /** @description Health checks of endpoints, and how unhealthy endpoints are handled. */
         "dev.guideway.v1alpha1.HealthCheck": {
             /** @description Active health checks: every node probes every endpoint. Absent means off. */
@@ -2069,6 +2115,8 @@ export interface components {
             proxyProtocol?: components["schemas"]["dev.guideway.v1alpha1.HealthCheckProxyProtocol"];
             /** @description Timeout of a probe. Default: the interval. */
             timeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
+            /** @description Timeout for a probe's TCP connect. If set, `timeout` starts once the probe is connected. */
+            connectTimeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
             /**
              * Format: int32
              * @description Consecutive failed probes after which a node considers the endpoint down. Default 3.
@@ -2102,7 +2150,6 @@ export interface components {
          * @enum {string}
          */
         "dev.guideway.v1alpha1.ActiveHealthCheckType": "TCP" | "HTTP" | "UDP" | "DNS" | "PostgreSQL" | "Redis" | "MQTT" | "SMTP" | "TLS" | "MySQL" | "GRPC" | "QUIC" | "Galera";
-        "dev.guideway.v1alpha1.Duration": string;
         /**
          * @description The state of a new endpoint.
          * @enum {string}
@@ -2289,35 +2336,6 @@ export interface components {
             service?: string;
             /** @description The `:authority` header. Default: `tls.hostname`, or else the probed address. */
             authority?: string;
-        };
-        /**
-         * @description Passive health checks (outlier detection): a node ejects an endpoint that refuses connections, times out, resets before its
-         *     first byte, or whose UDP port is unreachable.
-         */
-        "dev.guideway.v1alpha1.PassiveHealthCheck": {
-            /**
-             * Format: int32
-             * @description Consecutive failures after which the endpoint is ejected. Default 5.
-             */
-            consecutiveLocalOriginFailures?: number;
-            /**
-             * Format: int32
-             * @description Percentage of failed attempts within an interval at which the endpoint is ejected; needs at least 20 attempts. Default:
-             *     off.
-             */
-            failurePercentageThreshold?: number;
-            /** @description Interval over which attempts are counted for `failurePercentageThreshold`. Default 3s. */
-            interval?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
-            /** @description Duration of the first ejection; it doubles with each ejection that follows soon after. Default 30s. */
-            baseEjectionTime?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
-            /** @description Maximum duration of an ejection. Default 300s, or `baseEjectionTime` if that is longer. */
-            maxEjectionTime?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
-            /**
-             * Format: int32
-             * @description Maximum percentage of a backendRef's endpoints that may be ejected at once, counting those that the cluster has marked
-             *     down. Ejection also never leaves fewer than `panicThreshold`. Default 50.
-             */
-            maxEjectionPercent?: number;
         };
         /** @description An agent is a TCP server that answers with one line of words: `up`, `down`, `ready`, `drain`, `maint` or a percentage. */
         "dev.guideway.v1alpha1.AgentHealthCheck": {
@@ -4152,6 +4170,8 @@ export interface components {
                  * @enum {string}
                  */
                 role?: "leader" | "follower" | "learner";
+                /** @description Whether the node only votes, and serves no traffic. */
+                witness?: boolean;
                 /** @description Whether the cluster considers the node live. Without a leader, whether the node that served the request hears from it. */
                 live?: boolean;
                 /** @description Version of the binary. */

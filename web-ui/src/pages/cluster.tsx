@@ -111,7 +111,7 @@ function NodeRow({ node, all, floating, namespace, drain }: NodeRowProps) {
           )}
         </div>
       </td>
-      <td>{!answers(node) ? "–" : status?.role === "leader" ? <Badge tone="accent">leader</Badge> : status?.role}</td>
+      <td>{!answers(node) ? "–" : status?.role === "leader" ? <Badge tone="accent">leader</Badge> : status?.witness ? "witness" : status?.role}</td>
       <td className="num" data-label="Lag" title="Raft log entries by which this node trails the most up-to-date node">
         {count(behind)}
       </td>

@@ -429,7 +429,12 @@ static NODE: &[Column] = &[
             _ => "Unknown",
         })
     }),
-    column("Role", "Raft role of the node.", |object| text(object, "/status/role")),
+    column("Role", "Raft role of the node.", |object| {
+        match object["status"]["witness"] == true && object["status"]["role"] == "follower" {
+            true => Value::from("witness"),
+            false => text(object, "/status/role"),
+        }
+    }),
     AGE,
     column("Version", "Version of the binary.", |object| {
         text(object, "/status/version")

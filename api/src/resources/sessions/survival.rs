@@ -9,7 +9,9 @@ use crate::resources::types::session::{SessionSurvival, SurvivalReason};
 
 /// `status.survival` of an open session.
 pub(super) fn of(state: &State, id: SessionId, row: &SessionRow) -> SessionSurvival {
-    let has_peer = state.nodes().any(|(node, record)| node != id.node && record.live);
+    let has_peer = state
+        .serving_nodes()
+        .any(|(node, record)| node != id.node && record.live);
     let forwarded = "the kernel forwards the session, and another node can continue it";
     let (reason, message) = match (row.forwarding(), row.handover) {
         _ if !has_peer => (SurvivalReason::NoOtherNode, "no other node is live".into()),

@@ -25,6 +25,9 @@ pub(crate) struct NodeStatus {
     pub(crate) id: u64,
     /// Raft role, as seen by the node that served the request.
     pub(crate) role: RaftRole,
+    /// Whether the node only votes, and serves no traffic.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) witness: bool,
     /// Whether the cluster considers the node live. Without a leader, whether the node that served the request hears from it.
     pub(crate) live: bool,
     /// Version of the binary.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::lab::NODES;
 use crate::lab::site::ENDPOINTS;
+use crate::lab::witness::WITNESS;
 use crate::random::Random;
 
 /// An operator's change. None may cost a session.
@@ -112,6 +113,35 @@ pub struct Step {
     pub is_fault_first: bool,
     /// The least time that the fault lasts.
     pub duration: Duration,
+}
+
+impl Step {
+    /// This step for two nodes and a witness, which has no address, program or front cable, and leaves one node to serve.
+    pub(super) fn for_a_pair(mut self) -> Step {
+        let needs_traffic = |fault| {
+            matches!(
+                fault,
+                Fault::Remove(_) | Fault::Reconfigure | Fault::Pull(Cable::Front) | Fault::Cut(Cable::Front)
+            )
+        };
+        if self.victim == WITNESS && self.fault.is_some_and(needs_traffic) {
+            self.victim = 1;
+        }
+        let drained = |node| {
+            if node == WITNESS || self.victim == WITNESS {
+                node
+            } else {
+                self.victim
+            }
+        };
+        self.change = self.change.map(|change| match change {
+            Change::Move(WITNESS) => Change::Move(1),
+            Change::DrainNode(node) => Change::DrainNode(drained(node)),
+            Change::DrainAndUpgrade(node) => Change::DrainAndUpgrade(drained(node)),
+            other => other,
+        });
+        self
+    }
 }
 
 /// An endless sequence of steps.

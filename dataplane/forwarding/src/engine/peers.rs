@@ -61,7 +61,8 @@ impl Inputs {
 
     pub(super) fn cluster_share(&self) -> ClusterShare {
         let connected = self.peers.values().filter(|peer| peer.is_connected);
-        ClusterShare::new(1 + connected.count(), 1 + self.cluster.peers.len())
+        let sharing = (self.cluster.peers.values()).filter(|peer| peer.is_live || !self.cluster.is_liveness_confirmed);
+        ClusterShare::new(1 + connected.count(), 1 + sharing.count())
     }
 
     /// The local addresses and peer statuses, which the next process of an upgrade needs before its first pull.

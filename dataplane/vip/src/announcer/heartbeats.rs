@@ -156,9 +156,11 @@ impl Heartbeats {
         {
             self.restore(handover, now);
         }
-        let links = self.links.values_mut().map(|link| &mut link.core);
-        for core in links.chain(self.routed.iter_mut().map(|routed| &mut routed.core)) {
-            core.set_membership(&self.settings.membership);
+        let on_links = self.settings.membership.without(&self.settings.hooks.witnesses);
+        let links = self.links.values_mut().map(|link| (&mut link.core, &on_links));
+        let routed = (self.routed.iter_mut()).map(|routed| (&mut routed.core, &self.settings.membership));
+        for (core, membership) in links.chain(routed) {
+            core.set_membership(membership);
             core.set_leader_lost(self.has_leader == Some(false));
         }
         if let Some(routed) = &mut self.routed {
@@ -239,6 +241,13 @@ impl Heartbeats {
         let missing = [false, true].map(missing_capabilities);
         let mut placed = Placed::new();
         (self.problems, self.bgp) = Default::default();
+        if self.settings.hooks.witnesses.contains(&self.config.identity.0) {
+            let with_hook = (addresses.iter()).filter(|(assignment, _)| assignment.announce == Announce::Hook);
+            for (assignment, _) in with_hook {
+                placed.entry(ROUTED).or_default().push((assignment.clone(), false));
+            }
+            return placed;
+        }
         for (assignment, listens) in addresses.iter() {
             let listens = self.listens(assignment, *listens, now);
             let (address, is_layer2) = (assignment.address, assignment.announce == Announce::Layer2);

@@ -113,7 +113,7 @@ impl Planner {
         self.errors += self.monitor.observe(counts);
         (step.status.closed, step.status.errors) = (self.closed, self.errors);
         let silent = state
-            .nodes()
+            .serving_nodes()
             .filter(|(node, record)| record.live && !counts.contains_key(node));
         let silent: Vec<&str> = silent.map(|(_, record)| record.facts.name.as_str()).collect();
         let verdict = match state.rebalanced_pool(&rebalance.route()) {

@@ -185,7 +185,7 @@ fn missing_source_addresses(state: &State, route: &ObjectKey) -> Option<Problem>
     {
         return None;
     }
-    let (sources, nodes) = (state.source_addresses(), state.nodes().count());
+    let (sources, nodes) = (state.source_addresses(), state.serving_nodes().count());
     frontends::of_route(state, route).iter().find_map(|frontend| {
         let BindAddress::Exactly(address) = frontend.socket.address else {
             return None;

@@ -162,7 +162,7 @@ fn without_frontend(route: &AnyRoute<'_>) -> Problem {
 
 /// Whether no live node can receive the frontend's traffic.
 fn is_unreachable(state: &State, frontend: &Frontend) -> bool {
-    let mut live = state.nodes().filter(|(_, node)| node.live);
+    let mut live = state.serving_nodes().filter(|(_, node)| node.live);
     live.all(|(_, node)| matches!(node.binds.get(&frontend.socket), Some(BindResult::Failed(_))))
         || match frontend.socket.address {
             BindAddress::Exactly(address) if state.is_announced(address) => state

@@ -250,9 +250,11 @@ impl State {
         let takes = |record: &guideway_plan::member::NodeRecord| {
             record.live && self.index.drains_of_node.first(&record.facts.name).is_none()
         };
-        let is_live = self.nodes().any(|(_, record)| record.facts.name == name && record.live);
+        let is_live = self
+            .serving_nodes()
+            .any(|(_, record)| record.facts.name == name && record.live);
         let others = self
-            .nodes()
+            .serving_nodes()
             .any(|(_, record)| record.facts.name != name && takes(record));
         (is_live && !others).then(|| {
             cause(format!(

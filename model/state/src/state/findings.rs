@@ -170,7 +170,11 @@ impl State {
             listener: ListenerName::of(&point.owner, &point.listener),
             route: Name::of_key(&key).to_string(),
         }));
-        let live = Vec::from_iter(self.nodes().filter(|(_, record)| record.live).map(|(node, _)| node));
+        let live = Vec::from_iter(
+            self.serving_nodes()
+                .filter(|(_, record)| record.live)
+                .map(|(node, _)| node),
+        );
         let mut is_recorded = false;
         for (node, subject) in live
             .iter()

@@ -107,7 +107,7 @@ impl Generations {
         let Some(preparation) = &self.prepared else {
             return Vec::new();
         };
-        let live = nodes.iter().filter(|(_, record)| record.live);
+        let live = nodes.iter().filter(|(_, record)| record.live && !record.facts.witness);
         let waiting = live.filter(|(id, record)| {
             let ready = preparation.ready.get(*id).map(|ready| ready.incarnation);
             ready.is_none() || ready != record.incarnation

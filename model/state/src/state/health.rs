@@ -382,7 +382,7 @@ impl Context<'_> {
     /// weight moves only as far as a strict majority wants.
     fn median_weight(&self, verdict: &Verdict) -> Option<u16> {
         let current = verdict.weight_percent.unwrap_or(100);
-        let live = self.nodes.iter().filter(|(_, record)| record.live);
+        let live = (self.nodes.iter()).filter(|(_, record)| record.live && !record.facts.witness);
         let votes = live.map(|(node, record)| {
             let vote = verdict.votes.get(node);
             let vote = vote.filter(|vote| record.incarnation == Some(vote.incarnation));
@@ -397,16 +397,20 @@ impl Context<'_> {
         (median != 100).then_some(median)
     }
 
-    /// A voter's reason, if a strict majority of live nodes disagrees with the current status.
+    /// A voter's reason, if a strict majority of live nodes disagrees with the current status. A witness that has no vote
+    /// against it abstains, because it may have no route to the endpoint. Witnesses alone decide nothing.
     fn majority(&self, verdict: &Verdict) -> Option<String> {
-        let live = self.nodes.values().filter(|record| record.live).count();
-        let against = verdict.votes.iter().filter(|(node, vote)| {
-            let record = self.nodes.get(*node);
-            let counts = record.is_some_and(|record| record.live && record.incarnation == Some(vote.incarnation));
-            counts && vote.opinion.up == verdict.down
+        let against = verdict.votes.iter().filter_map(|(node, vote)| {
+            let record = self.nodes.get(node)?;
+            let counts = record.live && record.incarnation == Some(vote.incarnation);
+            (counts && vote.opinion.up == verdict.down).then_some((record.facts.witness, &vote.opinion.reason))
         });
-        let reasons: Vec<&String> = against.map(|(_, vote)| &vote.opinion.reason).collect();
-        let first = reasons.first().map(|reason| (*reason).clone())?;
-        (2 * reasons.len() > live).then_some(first)
+        let (witnesses, serving): (Vec<_>, Vec<_>) = against.partition(|(is_witness, _)| *is_witness);
+        let live = self
+            .nodes
+            .values()
+            .filter(|record| record.live && !record.facts.witness);
+        let (_, reason) = serving.first()?;
+        (2 * serving.len() + witnesses.len() > live.count()).then(|| (*reason).clone())
     }
 }

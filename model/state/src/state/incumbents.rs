@@ -102,7 +102,7 @@ impl State {
             Some((at(address), self.index.claims.iter_of(&at(address)).find(wanted)?))
         };
         // A listener without addresses is on each node's data address, or on all of a node's addresses.
-        let mut defaults = self.nodes().map(|(_, node)| node.facts.data_address);
+        let mut defaults = self.serving_nodes().map(|(_, node)| node.facts.data_address);
         same_socket
             .map(|other| (*socket, other))
             .or_else(|| self.range_incumbent(socket, claim))
@@ -123,6 +123,7 @@ impl State {
     }
 
     fn is_data_address(&self, address: IpAddr) -> bool {
-        self.nodes().any(|(_, node)| node.facts.data_address == Some(address))
+        self.serving_nodes()
+            .any(|(_, node)| node.facts.data_address == Some(address))
     }
 }

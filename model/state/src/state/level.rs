@@ -56,6 +56,9 @@ impl State {
     /// The level from which moves have reports, and blocked ports are diagnosed.
     pub const REPORTS: u32 = level::REPORTS;
 
+    /// The level that introduced witnesses.
+    pub const WITNESSES: u32 = 9;
+
     /// The level from which a client-IP key has one pin, which changes by compare-and-set.
     pub const VERSIONED_PINS: u32 = 9;
 
@@ -193,6 +196,13 @@ impl Command {
         match self {
             Command::Finalize { level } => *level,
             Command::CreateJoinToken { nodes: Some(_), .. } => State::MULTI_USE_JOIN_TOKENS,
+            Command::JoinNode { node: facts, .. }
+            | Command::Admit { node: facts, .. }
+            | Command::NodeUp { facts, .. }
+                if facts.witness =>
+            {
+                State::WITNESSES
+            }
             Command::SetClusterKeys(_) => State::KEY_ROTATION,
             Command::Authored { command, .. } => command.level().max(State::HISTORY),
             Command::ResealRevision { .. } => State::HISTORY,

@@ -263,7 +263,7 @@ impl Names {
         events: &mut Events,
     ) {
         let record = self.records.get(name).cloned().unwrap_or_default();
-        let live = cx.nodes.iter().filter(|(_, node)| node.live);
+        let live = cx.nodes.iter().filter(|(_, node)| node.live && !node.facts.witness);
         let vote = live.map(|(id, _)| record.objections.get(id));
         // A node with a resolver error does not vote. A node without a record sees every address.
         let answering = vote.filter(|vote| vote.is_none_or(|vote| vote.problem.is_none()));

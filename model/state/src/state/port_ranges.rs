@@ -170,7 +170,7 @@ impl State {
             && match (one.0.address, other.0.address) {
                 (BindAddress::NodeDefault, BindAddress::Exactly(address))
                 | (BindAddress::Exactly(address), BindAddress::NodeDefault) => {
-                    self.nodes().any(|(_, node)| match node.facts.data_address {
+                    self.serving_nodes().any(|(_, node)| match node.facts.data_address {
                         Some(own) => own == address,
                         None => is_foreign && self.address_pool_of(address).is_none(),
                     })

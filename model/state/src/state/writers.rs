@@ -108,7 +108,7 @@ impl State {
             let candidates = self.candidates(key);
             let inputs = Inputs {
                 candidates: &candidates,
-                members: self.nodes.keys().map(|node| node.0).collect(),
+                members: self.serving_nodes().map(|(node, _)| node.0).collect(),
                 lease_ms: u64::try_from(spec.lease_duration().as_millis()).unwrap_or(u64::MAX),
                 now: self.time.into(),
             };

@@ -77,7 +77,7 @@ fn sharing(state: &State, drain: &Drain) -> usize {
         let mut counted = drain.status.remaining.iter();
         counted.any(|left| left.node == name && left.sessions == 0)
     };
-    let live = state.nodes().filter(|(_, record)| record.live);
+    let live = state.serving_nodes().filter(|(_, record)| record.live);
     live.filter(|(_, record)| !is_empty(&record.facts.name)).count()
 }
 

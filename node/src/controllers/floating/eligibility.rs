@@ -191,7 +191,7 @@ async fn compare_with_peers(consensus: &Consensus, state: &State, decisions: &mu
     }
     let is_drained = |node| state.draining_nodes().any(|(drained, _)| drained == node);
     let peers = state
-        .nodes()
+        .serving_nodes()
         .filter(|(node, record)| *node != consensus.node_id() && record.live && !is_drained(*node));
     let requests: Vec<_> = peers
         .map(|(node, _)| rpc::address_faults(consensus, node, ROUND))

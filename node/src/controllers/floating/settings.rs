@@ -115,7 +115,9 @@ pub(super) async fn follow(sources: Sources, announcer: Arc<Announcer>, mut stop
 impl Sources {
     fn membership(&self, applied: &Applied, is_stopping: bool) -> Membership {
         let node = self.consensus.node_id();
-        let is_drained = applied.state.draining_nodes().any(|(drained, _)| drained == node);
+        // A witness stands aside as a drained node does.
+        let is_drained =
+            self.consensus.is_witness() || applied.state.draining_nodes().any(|(drained, _)| drained == node);
         Membership {
             members: applied.state.nodes().map(|(member, _)| member).collect(),
             voters: self.consensus.status().voters.into_iter().collect(),
@@ -147,6 +149,7 @@ impl Sources {
         let unusable = names.filter_map(|name| Some((name.clone(), hooks::obstacle(&self.hooks, name)?)));
         HookSettings {
             peers: peers.map(|peer| peer.ip()).collect(),
+            witnesses: applied.state.witnesses().collect(),
             unusable: unusable.collect(),
             timing: HookTiming {
                 timeout: self.hooks.timeout,

@@ -24,13 +24,18 @@ pub(crate) async fn run(consensus: Consensus, forwarding: Arc<Forwarding>) {
     let mut ticks = aligned_interval(PULL_INTERVAL);
     let (mut pulls, mut busy) = (FuturesUnordered::new(), BTreeSet::from([consensus.node_id()]));
     loop {
-        let is_any_due = pulls.is_empty() || states.borrow().state.nodes().any(|(peer, _)| !busy.contains(&peer));
+        let is_any_due = pulls.is_empty()
+            || states
+                .borrow()
+                .state
+                .serving_nodes()
+                .any(|(peer, _)| !busy.contains(&peer));
         tokio::select! {
             Some(peer) = pulls.next() => drop(busy.remove(&peer)),
             _ = ticks.tick(), if is_any_due => {
                 let state = states.borrow().state.clone();
                 if state.address_pools().next().is_some() || forwarding.has_routes() {
-                    let idle = state.nodes().map(|(peer, _)| peer).filter(|peer| busy.insert(*peer));
+                    let idle = state.serving_nodes().map(|(peer, _)| peer).filter(|peer| busy.insert(*peer));
                     pulls.extend(idle.map(|peer| catch_up(&consensus, &forwarding, peer)));
                 } else if pulls.is_empty() {
                     super::wait_for_use(&mut states, &forwarding).await;

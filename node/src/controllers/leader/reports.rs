@@ -49,11 +49,12 @@ fn remaining(state: &State, drain: &Drain, counted: &BTreeMap<NodeId, Counted>) 
     let live = state.nodes().filter(|(_, record)| record.live);
     let concerned = live.filter(|(_, record)| match target {
         Some(Drained::Node(name)) => record.facts.name == name,
-        Some(Drained::Endpoint(_) | Drained::Backend { .. }) => true,
+        Some(Drained::Endpoint(_) | Drained::Backend { .. }) => !record.facts.witness,
         None => false,
     });
-    let left = concerned.map(|(node, _)| {
+    let left = concerned.map(|(node, record)| {
         let left = match (counted.get(&node), target) {
+            _ if record.facts.witness => 0,
             // A node that still has floating addresses gets new sessions, so it is not empty.
             (Some(Counted { all: 0, .. }), Some(Drained::Node(_))) if !state.addresses_held_by(node).is_empty() => {
                 return None;

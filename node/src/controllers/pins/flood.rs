@@ -307,6 +307,7 @@ fn facts(number: u32) -> NodeInfo {
         data_address: None,
         version: "0.0.0".to_owned(),
         level: State::LEVEL,
+        witness: false,
     }
 }
 

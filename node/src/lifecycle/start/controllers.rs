@@ -33,25 +33,11 @@ pub(super) fn start(
     planes: &Planes,
     traffic: &Traffic,
 ) {
-    let (consensus, incarnation, forwarding) = (&member.consensus, startup.incarnation, planes.data_path.forwarding());
-    let (workers, servers) = (&mut startup.workers, &mut startup.servers);
-    servers.spawn(forwarding::follow(
-        consensus.clone(),
-        forwarding.clone(),
-        planes.data_path.clone(),
-        traffic.floating.view(),
-    ));
-    servers.spawn(forwarding::replication::run(consensus.clone(), forwarding.clone()));
-    servers.spawn(cluster_limits::run(
-        consensus.clone(),
-        planes.data_plane.cluster_limits(),
-    ));
-    servers.spawn(bans::run(
-        consensus.clone(),
-        planes.data_path.clone(),
-        telemetry.metrics.clone(),
-    ));
-    servers.spawn(leases::run(consensus.clone(), planes.data_path.clone()));
+    let (consensus, incarnation) = (&member.consensus, startup.incarnation);
+    if !consensus.is_witness() {
+        start_traffic_controllers(startup, telemetry, member, (planes, traffic));
+    }
+    let workers = &mut startup.workers;
     let audit = startup
         .phase
         .borrow()
@@ -59,7 +45,6 @@ pub(super) fn start(
         .map_or_else(AuditLog::off, |replica| replica.audit.clone());
     workers.spawn(confirmations::run(consensus.clone(), audit));
     workers.spawn(change_log::run(consensus.watch(), telemetry.readiness.clone()));
-    start_reporters(workers, incarnation, (telemetry, member, planes, traffic));
     let pinning = PinTask {
         consensus: consensus.clone(),
         holder: Holder {
@@ -85,9 +70,50 @@ pub(super) fn start(
     };
     workers.running.spawn(draining.run(workers.stop.subscribe()));
     start_backups(startup, member);
-    start_flow_replication(startup, member, planes);
-    start_acme(startup, member, planes);
-    start_endpoint_controllers(startup, telemetry, member, planes);
+    (startup.workers).spawn(acme::run(consensus.clone(), startup.config.acme.clone()));
+    start_health_checks(startup, telemetry, member, planes);
+}
+
+/// Starts what a witness does not run.
+fn start_traffic_controllers(
+    startup: &mut Startup<'_>,
+    telemetry: &Telemetry,
+    member: &Member,
+    (planes, traffic): (&Planes, &Traffic),
+) {
+    let (config, consensus, forwarding) = (startup.config, &member.consensus, planes.data_path.forwarding());
+    let (workers, servers) = (&mut startup.workers, &mut startup.servers);
+    servers.spawn(forwarding::follow(
+        consensus.clone(),
+        forwarding.clone(),
+        planes.data_path.clone(),
+        traffic.floating.view(),
+    ));
+    servers.spawn(forwarding::replication::run(consensus.clone(), forwarding.clone()));
+    servers.spawn(cluster_limits::run(
+        consensus.clone(),
+        planes.data_plane.cluster_limits(),
+    ));
+    servers.spawn(bans::run(
+        consensus.clone(),
+        planes.data_path.clone(),
+        telemetry.metrics.clone(),
+    ));
+    servers.spawn(leases::run(consensus.clone(), planes.data_path.clone()));
+    // A server, because a node that is shutting down may still own addresses.
+    servers.spawn(acme::responder::run(planes.data_path.clone(), config.data.address));
+    if startup.parts.replicates_proxied_flows() {
+        let replicas = planes.data_path.flow_replicas().clone();
+        servers.spawn(flow_replication::run(consensus.clone(), replicas));
+    }
+    let resolving = ResolverTask {
+        consensus: consensus.clone(),
+        incarnation: startup.incarnation,
+        dns: config.dns.clone(),
+        metrics: telemetry.metrics.clone(),
+    };
+    workers.running.spawn(resolving.run(workers.stop.subscribe()));
+    start_reporters(workers, startup.incarnation, (telemetry, member, planes, traffic));
 }
 
 /// Starts the tasks that report binds, diagnoses and moves to the cluster.
@@ -142,24 +168,7 @@ fn start_backups(startup: &mut Startup<'_>, member: &Member) {
     }
 }
 
-/// The responder is a server, because a node that is shutting down may still own addresses.
-fn start_acme(startup: &mut Startup<'_>, member: &Member, planes: &Planes) {
-    let config = startup.config;
-    (startup.servers).spawn(acme::responder::run(planes.data_path.clone(), config.data.address));
-    (startup.workers).spawn(acme::run(member.consensus.clone(), config.acme.clone()));
-}
-
-fn start_flow_replication(startup: &mut Startup<'_>, member: &Member, planes: &Planes) {
-    if startup.parts.replicates_proxied_flows() {
-        let replicas = planes.data_path.flow_replicas().clone();
-        startup
-            .servers
-            .spawn(flow_replication::run(member.consensus.clone(), replicas));
-    }
-}
-
-/// Starts health checks and DNS resolution.
-fn start_endpoint_controllers(startup: &mut Startup<'_>, telemetry: &Telemetry, member: &Member, planes: &Planes) {
+fn start_health_checks(startup: &mut Startup<'_>, telemetry: &Telemetry, member: &Member, planes: &Planes) {
     let (config, consensus, incarnation) = (startup.config, &member.consensus, startup.incarnation);
     let workers = &mut startup.workers;
     let prober = prober(config, incarnation);
@@ -178,13 +187,6 @@ fn start_endpoint_controllers(startup: &mut Startup<'_>, telemetry: &Telemetry, 
         own_verdicts: planes.own_verdicts.clone(),
     };
     workers.running.spawn(health.run(workers.stop.subscribe()));
-    let resolving = ResolverTask {
-        consensus: consensus.clone(),
-        incarnation,
-        dns: config.dns.clone(),
-        metrics: telemetry.metrics.clone(),
-    };
-    workers.running.spawn(resolving.run(workers.stop.subscribe()));
 }
 
 /// Probes use the same source addresses as sessions. The incarnation seeds their jitter.

@@ -10,3 +10,4 @@ guideway_repository_key: ""
 guideway_version: ""
 guideway_manifests: []
 guideway_finalize: false
+guideway_witness: false

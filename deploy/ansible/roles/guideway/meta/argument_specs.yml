@@ -31,6 +31,9 @@ argument_specs:
         type: list
         elements: str
         description: Manifest files on the controller.
+      guideway_witness:
+        type: bool
+        description: Whether the host joins as a witness, which votes and serves no traffic.
       guideway_finalize:
         type: bool
         description: Whether to finalize an upgrade, which cannot be undone.

@@ -35,6 +35,12 @@
   ansible.builtin.set_fact:
     guideway_inviter: "{{ (guideway_members + ansible_play_hosts)[0] }}"
 
+- name: Check the first node
+  ansible.builtin.assert:
+    that: guideway_inviter != inventory_hostname or inventory_hostname in guideway_members or not guideway_witness | bool
+    fail_msg: A witness cannot create the cluster. List another host first.
+    quiet: true
+
 - name: Prepare the package
   ansible.builtin.import_tasks: source.yml
 

@@ -18,7 +18,7 @@
     # Standard input keeps the token out of process lists. no_log also hides errors, so the next task reports them.
     - name: Join with the token
       ansible.builtin.shell:
-        cmd: GUIDEWAY_JOIN_TOKEN=$(cat) guideway join
+        cmd: GUIDEWAY_JOIN_TOKEN=$(cat) guideway join {{ '--witness' if guideway_witness | bool else '' }}
         stdin: "{{ guideway_invitation.stdout_lines | last }}"
         creates: /var/lib/guideway/identity.json
       no_log: true

@@ -29,7 +29,7 @@ impl Placer {
 
 fn observe(state: &State) -> Observation {
     let drained: BTreeSet<NodeId> = state.draining_nodes().map(|(node, _)| node).collect();
-    let members = state.nodes().filter_map(|(node, record)| {
+    let members = state.serving_nodes().filter_map(|(node, record)| {
         let member = Member {
             is_available: record.live && !drained.contains(&node),
             uptime: (record.incarnation?, record.since),
@@ -59,7 +59,8 @@ fn address<'a>(
     let address = assignment.address;
     let policy = state.address_pool_of(address)?.spec.placement.as_ref()?;
     let status = &state.floating_address(address)?.status;
-    let node = |name: &String| (state.nodes()).find_map(|(node, record)| (record.facts.name == *name).then_some(node));
+    let node =
+        |name: &String| (state.serving_nodes()).find_map(|(node, record)| (record.facts.name == *name).then_some(node));
     let report = |node: NodeId| state.node(node)?.addresses.get(&address);
     let owner = status.owner.as_ref().and_then(node);
     let of_owner = owner.and_then(report);

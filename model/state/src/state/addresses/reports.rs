@@ -59,7 +59,7 @@ impl State {
         if pool.spec.announce == Announce::None {
             return None;
         }
-        let mut order: Vec<NodeId> = self.nodes.keys().copied().collect();
+        let mut order: Vec<NodeId> = self.serving_nodes().map(|(node, _)| node).collect();
         order.sort_by_cached_key(|node| guideway_maglev::hash(self.seed(), format!("{address} {node}").as_bytes()));
         order.sort_by_key(|node| Some(*node) != home);
         let impaired = self.nodes().filter(|(_, record)| has_failed_bind(record, address));
@@ -84,7 +84,7 @@ impl State {
 
     /// The live nodes' reports on an address.
     pub(crate) fn address_reports(&self, address: IpAddr) -> impl Iterator<Item = (NodeId, &AddressReport)> {
-        let live = self.nodes().filter(|(_, record)| record.live);
+        let live = self.serving_nodes().filter(|(_, record)| record.live);
         live.filter_map(move |(node, record)| Some((node, record.addresses.get(&address)?)))
     }
 
@@ -101,6 +101,9 @@ impl State {
     /// Why a member cannot take an address.
     pub(crate) fn ineligibility(&self, node: NodeId, address: IpAddr) -> Option<String> {
         let record = self.node(node)?;
+        if record.facts.witness {
+            return Some("it is a witness".to_owned());
+        }
         if !record.live {
             return Some("it is not live".to_owned());
         }

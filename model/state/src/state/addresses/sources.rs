@@ -26,7 +26,7 @@ impl State {
         let homes = [true, false].into_iter().flat_map(|is_ipv4| {
             let family = all().filter(move |address| address.is_ipv4() == is_ipv4);
             let sources = family.filter(|address| pools.iter().any(|pool| pool.contains(*address)));
-            let members: Vec<NodeId> = self.nodes.keys().copied().collect();
+            let members: Vec<NodeId> = self.serving_nodes().map(|(node, _)| node).collect();
             sources.zip(members.into_iter().cycle())
         });
         homes.collect()

@@ -472,3 +472,38 @@ fn unused_targets_are_removed() {
     world.delete(Kind::TcpRoute, "default", "r");
     assert_eq!(world.state.check_targets().count(), 0);
 }
+
+#[test]
+fn a_witness_breaks_a_tie_and_abstains_otherwise() {
+    let mut world = world(1, json!({"active": {}}));
+    let facts = guideway_plan::node::NodeInfo {
+        witness: true,
+        ..crate::fixture::facts("c")
+    };
+    let (node, incarnation) = (NodeId(3), Incarnation(1));
+    let command = Command::NodeUp {
+        node,
+        incarnation,
+        facts,
+    };
+    assert!(World::at_level(8).state.check_level(&command).is_err());
+    world.apply(command);
+    let is_down = |world: &World| world.state.is_down(&endpoint(world, 1));
+    vote(&mut world, 1, 1, false);
+    assert!(!is_down(&world));
+    vote(&mut world, 2, 1, false);
+    assert!(is_down(&world));
+
+    vote(&mut world, 1, 1, true);
+    world.wait(600);
+    world.expire();
+    assert!(is_down(&world), "one of two nodes is no majority");
+    vote(&mut world, 3, 1, true);
+    world.wait(600);
+    world.expire();
+    assert!(!is_down(&world));
+
+    world.node_down(2, 1);
+    vote(&mut world, 1, 1, false);
+    assert!(is_down(&world), "the remaining node decides alone");
+}

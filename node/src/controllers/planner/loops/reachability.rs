@@ -66,7 +66,10 @@ impl<'a> Reachability<'a> {
             let before = listeners.partition_point(|listener| at(listener, *listener.ports().end()) < first);
             let following = listeners[before..].iter().map(|listener| &**listener);
             for listener in following.take_while(|listener| at(listener, listener.socket.port) <= last) {
-                if state.nodes().any(|(id, node)| self.receives(id, node, listener, ip)) {
+                if state
+                    .serving_nodes()
+                    .any(|(id, node)| self.receives(id, node, listener, ip))
+                {
                     found.push(listener);
                 }
             }
