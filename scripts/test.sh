@@ -16,7 +16,7 @@ packages=(bind9 bind9-dnsutils bird2 chromium curl etcd-server fail2ban frr hapr
   galera-4 ngtcp2-client ngtcp2-server patroni python3-etcd rsync
   postfix postgresql prometheus python3 python3-grpcio python3-venv redis-server rsyslog rsyslog-gnutls shellcheck
   clang-19 ethtool llvm-19 dpkg-dev lintian mmdebstrap systemd-container systemd tcpdump
-  busybox-static cpio e2fsprogs kmod qemu-system-x86 xz-utils dbus-daemon firewalld)
+  busybox-static cpio e2fsprogs kmod qemu-system-x86 xz-utils dbus-daemon firewalld ca-certificates podman rpm runc)
 
 # What each test says it needs, beside root and kubectl. NEED: the programs that a test has in mind whose first lines say "Needs NEED".
 declare -A programs=(
@@ -34,8 +34,9 @@ declare -A programs=(
   [Mosquitto]='mosquitto mosquitto_pub mosquitto_sub'
   [nginx]=nginx
   [ngtcp2]='gtlsclient gtlsserver'
-  [packaging]='dpkg-shlibdeps lintian mmdebstrap systemd-nspawn'
+  [packaging]='dpkg-shlibdeps lintian mmdebstrap rpmbuild systemd-nspawn'
   [Patroni]='patroni patronictl'
+  [Podman]='podman runc'
   [Python]=python3
   [Postfix]=postconf
   [PostgreSQL]='postgres pgbench psql'

@@ -18,6 +18,7 @@ mod client_address;
 mod client_certificates;
 mod cluster_limits;
 mod cluster_limits_partition;
+mod containers;
 mod contract;
 mod debugging;
 mod demo_lab;
