@@ -9,7 +9,8 @@ services:
     cap_drop: [ALL]
     # Listeners below port 1024; floating addresses; ARP and NDP; kernel forwarding. A witness needs none: delete this line.
     cap_add: [NET_BIND_SERVICE, NET_ADMIN, NET_RAW, BPF]
-    security_opt: [no-new-privileges, seccomp=seccomp.json]
+    # Not no-new-privileges: under Docker the image's user gets these capabilities from the binary's file.
+    security_opt: [seccomp=seccomp.json]
     healthcheck:
       test: [CMD, guideway, status]
       interval: 30s
