@@ -140,8 +140,9 @@ backup_and_support_bundle() {
   echo 'ok: scheduled backups and support bundles work in the sandbox'
 }
 
+# Without qdiscs: the empty clsact stays, because other programs share it.
 network() {
-  ip -brief address && ip rule && ip route show table all && ip neighbour show proxy && tc qdisc && tc filter show dev data ingress &&
+  ip -brief address && ip rule && ip route show table all && ip neighbour show proxy && tc filter show dev data ingress &&
     tc filter show dev data egress && tc filter show dev lo ingress && tc filter show dev lo egress
 }
 
