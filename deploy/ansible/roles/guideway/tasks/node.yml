@@ -8,7 +8,8 @@
         deb: "{{ '/var/cache/guideway.deb' if guideway_package else omit }}"
         name: "{{ 'guideway=' ~ guideway_version if guideway_repository else omit }}"
         allow_downgrade: true
-        install_recommends: true
+        # For a file, ansible-core 2.19 takes the commas of Recommends for parts of the names.
+        install_recommends: "{{ true if guideway_repository else omit }}"
       when: not (ansible_check_mode and (guideway_copied is changed or guideway_added is changed))
 
     - name: Create the configuration directory
