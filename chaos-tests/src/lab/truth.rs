@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use serde_json::Value;
 
@@ -179,7 +179,12 @@ pub fn healthy_routes(api: &Api, ports: &BTreeSet<u16>) -> Result<Vec<String>, S
 
 /// The wrong reports of the connections since a time. It waits for those that only lag.
 pub fn violations(api: &Api, since: SystemTime, last_kill: Option<SystemTime>) -> Vec<String> {
-    let clients = clients(since);
+    violations_with(api, since, last_kill, false)
+}
+
+/// A forwarded flow that ends while the nodes cannot exchange records may stay listed until its idle timeout.
+fn violations_with(api: &Api, since: SystemTime, last_kill: Option<SystemTime>, was_partitioned: bool) -> Vec<String> {
+    let (clients, recorded) = (clients(since), Instant::now());
     let list = |plural: &str| api.list(&format!("{OWN}/{plural}"), 1000);
     let is_recent_client =
         |record: &Record| (record.side, record.transport) == (Side::Client, Transport::Tcp) && record.opened >= since;
@@ -189,9 +194,12 @@ pub fn violations(api: &Api, since: SystemTime, last_kill: Option<SystemTime>) -
             healthy_routes(api, &failing)?.pop().map_or(Ok(()), Err)
         });
     }
-    if clients.values().flatten().any(|client| client.closed.is_some()) {
+    if !was_partitioned && clients.values().flatten().any(|client| client.closed.is_some()) {
         wait::until("the sessions that have ended leave the list", || {
-            ghosts(&clients, &list("sessions")?).pop().map_or(Ok(()), Err)
+            // Clients that go on connecting reuse the ports of recorded ones.
+            let (elapsed, mut sessions) = (recorded.elapsed().as_secs(), list("sessions")?);
+            sessions.retain(|session| session["status"]["ageSeconds"].as_u64() >= Some(elapsed));
+            ghosts(&clients, &sessions).pop().map_or(Ok(()), Err)
         });
     }
     if !clients.values().flatten().any(is_complete) {
@@ -204,6 +212,11 @@ pub fn violations(api: &Api, since: SystemTime, last_kill: Option<SystemTime>) -
 }
 
 impl Lab {
+    /// Notes that short forwarded connections have run through a partition of the nodes.
+    pub fn note_partition(&mut self) {
+        self.was_partitioned = true;
+    }
+
     /// Cuts a node's power, and keeps the `SURVIVES` of its sessions for [`Lab::assert_truth`].
     pub fn cut_power_with_forecast(&mut self, node: u8) {
         let mut sessions = wait::until("the sessions", || self.api(node).list(&format!("{OWN}/sessions"), 1000));
@@ -218,7 +231,7 @@ impl Lab {
         let Some(node) = self.running().first().copied() else {
             return;
         };
-        let mut wrong = violations(&self.api(node), since, self.last_kill);
+        let mut wrong = violations_with(&self.api(node), since, self.last_kill, self.was_partitioned);
         if let Some(forecast) = self.forecast.as_ref().filter(|forecast| forecast.cut >= since) {
             wrong.extend(mispredicted(&clients(since), forecast));
         }
