@@ -220,7 +220,8 @@ pub(crate) fn firewall_that_blocks_a_listener_is_named(site: &Site) {
 
 /// With ECMP every node has the address, so the probe must go to the peer's MAC address.
 pub(crate) fn firewall_of_one_node_is_named(site: &Site, protocol: &'static str) {
-    let route = Route::new(site, protocol, Mode::Proxy);
+    let mut route = Route::new(site, protocol, Mode::Proxy);
+    route.inherits_mode = false;
     let (name, port) = (protocol.to_lowercase(), route.port);
     serve(site, &route);
     site.gather_on(2);

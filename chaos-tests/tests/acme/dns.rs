@@ -136,7 +136,9 @@ fn records(pebble: &Pebble, host: &str) -> usize {
     let name = format!("_acme-challenge.{host}.example.test");
     let (Ok(printed) | Err(printed)) = named::dig(pebble.named.address(), &[&name, "TXT", "+tcp"]);
     assert!(printed.contains("status: N"), "{printed}");
-    printed.lines().filter(|line| line.starts_with(&name)).count()
+    // A wildcard's CNAME has this name too.
+    let is_record = |line: &&str| line.starts_with(&name) && line.split_whitespace().any(|word| word == "TXT");
+    printed.lines().filter(is_record).count()
 }
 
 /// A hook that publishes a record at once, but returns only when the file `gate` exists. The dead leader's call ends with the test.

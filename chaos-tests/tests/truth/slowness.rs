@@ -174,7 +174,8 @@ pub(crate) fn with_postgresql(site: &mut Site) {
             route.target(IPV4),
             &[
                 "--no-vacuum",
-                "--client=3",
+                // With one turn of the round robin, another connection in between leaves an endpoint without a client.
+                "--client=6",
                 "--time=300",
                 &format!("--file={}", script.display()),
             ],

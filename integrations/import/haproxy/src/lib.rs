@@ -82,9 +82,12 @@ mod tests {
 
     #[test]
     fn results_and_errors_are_converted() {
-        let found =
-            import(b"listen a\nbind :1\nserver a 10.0.0.1:1\nlisten b\nbind :x", &NoFiles).expect("no syntax error");
-        assert_eq!((found.objects.len(), found.diagnostics[0].line), (4, 5));
+        let found = import(
+            b"listen a\nbind :1\nretries 0\nserver a 10.0.0.1:1\nlisten b\nbind :x",
+            &NoFiles,
+        )
+        .expect("no syntax error");
+        assert_eq!((found.objects.len(), found.diagnostics[0].line), (4, 6));
         assert_eq!(found.left_out, ["listen b"]);
         assert_eq!(import(b"\nbind :1", &NoFiles).expect_err("no section").line, 2);
     }
