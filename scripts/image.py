@@ -77,7 +77,7 @@ def output(*command: str | Path) -> str:
 
 
 def file_capabilities() -> dict[str, str]:
-    """Docker gives a user other than root only those of the file. They are not effective, so the file also runs without them."""
+    """Docker gives a non-root user only these. They are not effective, so the file also runs without them."""
     revision_2 = 0x02000000
     value = struct.pack("<5I", revision_2, CAPABILITIES & 0xFFFFFFFF, 0, CAPABILITIES >> 32, 0)
     return {"SCHILY.xattr.security.capability": value.decode("utf-8", "surrogateescape")}
@@ -123,14 +123,21 @@ def write_image(path: Path, version: str, layer: bytes, time: int) -> None:
             "rootfs": {"type": "layers", "diff_ids": [stored["digest"]]},
         }
         config = image.blob("config.v1+json", json.dumps(description).encode())
-        contents = {"schemaVersion": 2, "mediaType": f"{MEDIA_TYPE}.manifest.v1+json", "config": config, "layers": [stored]}
+        contents = {
+            "schemaVersion": 2,
+            "mediaType": f"{MEDIA_TYPE}.manifest.v1+json",
+            "config": config,
+            "layers": [stored],
+        }
         manifest = image.blob("manifest.v1+json", json.dumps(contents).encode())
         manifest["annotations"] = {"org.opencontainers.image.ref.name": name, "io.containerd.image.name": name}
         image.file("index.json", json.dumps({"schemaVersion": 2, "manifests": [manifest]}).encode())
         image.file("oci-layout", b'{"imageLayoutVersion": "1.0.0"}')
         # Docker without the containerd image store reads only this file.
         config_path, layer_path = (f"blobs/{str(blob['digest']).replace(':', '/')}" for blob in (config, stored))
-        image.file("manifest.json", json.dumps([{"Config": config_path, "RepoTags": [name], "Layers": [layer_path]}]).encode())
+        image.file(
+            "manifest.json", json.dumps([{"Config": config_path, "RepoTags": [name], "Layers": [layer_path]}]).encode()
+        )
         image.tar.close()
 
 
