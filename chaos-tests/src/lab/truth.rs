@@ -182,7 +182,8 @@ pub fn violations(api: &Api, since: SystemTime, last_kill: Option<SystemTime>) -
     violations_with(api, since, last_kill, false)
 }
 
-/// A forwarded flow that ends while the nodes cannot exchange records may stay listed until its idle timeout.
+/// After a partition only the routes' health is judged. A node that missed a flow's records may list it until its idle timeout, or
+/// log it as failed.
 fn violations_with(api: &Api, since: SystemTime, last_kill: Option<SystemTime>, was_partitioned: bool) -> Vec<String> {
     let (clients, recorded) = (clients(since), Instant::now());
     let list = |plural: &str| api.list(&format!("{OWN}/{plural}"), 1000);
@@ -194,7 +195,10 @@ fn violations_with(api: &Api, since: SystemTime, last_kill: Option<SystemTime>, 
             healthy_routes(api, &failing)?.pop().map_or(Ok(()), Err)
         });
     }
-    if !was_partitioned && clients.values().flatten().any(|client| client.closed.is_some()) {
+    if was_partitioned {
+        return Vec::new();
+    }
+    if clients.values().flatten().any(|client| client.closed.is_some()) {
         wait::until("the sessions that have ended leave the list", || {
             // Clients that go on connecting reuse the ports of recorded ones.
             let (elapsed, mut sessions) = (recorded.elapsed().as_secs(), list("sessions")?);
