@@ -169,12 +169,7 @@ impl Planner {
                 data_plane.apply(Arc::new(Plan::new(plan.generation, plan.seed, Vec::new())));
                 return (plan, None);
             }
-            // So that the node serves the same if it crashes and starts alone.
-            Handle::current().block_on(async {
-                tokio::time::timeout(SYNC_TIMEOUT, consensus.sync_commit_index())
-                    .await
-                    .ok()
-            });
+            sync_commit_index(&consensus);
             // The pins that keep sessions through this change were committed before it.
             pins.hand_over(&applied);
             leases.follow(&applied);
@@ -281,6 +276,12 @@ impl Planner {
             }
         }
     }
+}
+
+/// So that the node serves the same plan if it crashes and starts alone. Blocks.
+fn sync_commit_index(consensus: &Consensus) {
+    let synced = async { tokio::time::timeout(SYNC_TIMEOUT, consensus.sync_commit_index()).await };
+    Handle::current().block_on(synced).ok();
 }
 
 /// Logs each Secret that fails to decrypt, because this node rejects the traffic that needs it.
