@@ -1,4 +1,4 @@
-//! What needs a majority works on one of two nodes beside a witness: hooks, single writers, limits, health and drains.
+//! Hooks, single writers, limits, health checks and drains work with one node and a witness as the majority.
 
 use std::net::SocketAddr;
 

@@ -28,7 +28,7 @@ impl RetryAfter {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = until;
     }
 
-    /// What is left of the wait, rounded up.
+    /// The remaining `Retry-After` delay in seconds, rounded up.
     pub(crate) fn seconds(&self) -> u32 {
         let left = self
             .last()

@@ -22,7 +22,7 @@ const OTHER_KINDS: &str = "BFDProfile ConfigurationState MetalLB ServiceBGPStatu
 /// The resources that apply to pools.
 #[derive(Default)]
 struct Advertisements<'a> {
-    /// Those that only name pools, by pool.
+    /// The advertisements that select pools by name alone, by pool.
     by_pool: BTreeMap<String, Vec<&'a Resource>>,
     selecting: Vec<&'a Resource>,
     communities: Vec<&'a Resource>,

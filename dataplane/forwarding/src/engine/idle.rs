@@ -7,7 +7,7 @@ use crate::stream::Status;
 /// By then every connected peer has pulled the last change.
 const SETTLED: i64 = 2 * SECOND;
 
-/// What the last response would have said.
+/// The last change of the state that a replication pull reports.
 #[derive(Default)]
 pub(super) struct LastChange {
     status: Option<Status>,

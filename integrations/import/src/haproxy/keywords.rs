@@ -1,4 +1,4 @@
-//! What becomes of each of HAProxy's keywords. One that is in no list is an error. `option`, `timeout` and `tcp-request` have lists of their own.
+//! The classification of HAProxy's keywords. An unlisted keyword is an error. `option`, `timeout` and `tcp-request` have lists of their own.
 
 use crate::haproxy::config::{Directive, is_one_of};
 
