@@ -26,6 +26,7 @@ pub(crate) fn cases() -> impl Iterator<Item = Case<Site>> {
         Mode::in_both(redispatch),
         Mode::in_both(idle_timeouts),
         Mode::in_both(acl_and_limits),
+        Mode::in_both(accept_limits),
         Mode::in_both(circuit_breaker),
         Mode::in_both(port_ranges),
     ]
@@ -276,6 +277,30 @@ fn acl_and_limits(site: &Site, mode: Mode) {
     let rate = json!({"connections": 1, "unit": "Minute", "burst": 1});
     route.apply_client_policy(site, json!({"connection": {"rateLimit": {"client": rate}}}));
     wait_for_refusal("rate_limited");
+}
+
+fn accept_limits(site: &Site, mode: Mode) {
+    let route = Route::new(site, "TCP", mode);
+    route.apply_client_policy(
+        site,
+        json!({"connection": {"acceptLimits": [{"name": "one", "connections": 1}]}}),
+    );
+    route.serve(site);
+    let labels = [("gateway", route.name.as_str()), ("reason", "connection_limit")];
+    let dropped = || site.sample(&NODES, "guideway_dataplane_sessions_closed_total", &labels);
+    let (first, before) = (route.connect(IPV4), dropped());
+    std::thread::scope(|scope| {
+        let second = scope.spawn(|| route.try_connect(IPV4));
+        wait::until("a SYN is dropped", || {
+            (dropped() > before).then_some(()).ok_or_else(|| "none is".to_owned())
+        });
+        drop(first);
+        second
+            .join()
+            .expect("no panic")
+            .expect("it is not refused")
+            .assert_echoes(SMALL.bytes);
+    });
 }
 
 fn port_ranges(site: &Site, mode: Mode) {

@@ -27,6 +27,7 @@ use crate::core::idle_entries::NamespaceId;
 use crate::core::slab::Key;
 use crate::core::time::Micros;
 use crate::state::Shared;
+use crate::state::limits::accept::AcceptPermit;
 use crate::state::limits::cluster::{ClusterPermit, LimitChain};
 use crate::state::limits::masked;
 use crate::state::limits::meter::Meter;
@@ -84,6 +85,8 @@ pub(crate) struct Permit {
     listener: Option<Arc<Scope>>,
     route: Option<Arc<Scope>>,
     cluster: Option<ClusterPermit>,
+    /// Kept here, so that a session without limits has no room for it.
+    accept: Option<AcceptPermit>,
 }
 
 /// A session's reference to its client's entry in the limit table.
@@ -385,7 +388,20 @@ impl Permit {
             listener: None,
             route: None,
             cluster: None,
+            accept: None,
         }
+    }
+
+    /// Adds a connection's count toward the accept limits to its permit.
+    pub(crate) fn add_accept(permit: &mut Option<Box<Permit>>, accept: Option<AcceptPermit>, shared: &Arc<Shared>) {
+        if accept.is_some() {
+            permit.get_or_insert_with(|| Box::new(Permit::new(shared))).accept = accept;
+        }
+    }
+
+    /// Takes that count out, before the permit is replaced.
+    pub(crate) fn take_accept(permit: &mut Option<Box<Permit>>) -> Option<AcceptPermit> {
+        permit.as_mut()?.accept.take()
     }
 
     /// Whether the session must wait for a share of a cluster-wide limit.

@@ -1,5 +1,6 @@
 //! Admission control, tested on real sockets.
 
+mod accept_limits;
 mod clients;
 mod datagrams;
 mod fair_share;

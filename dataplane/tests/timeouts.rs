@@ -154,6 +154,40 @@ fn flood(mut stream: &TcpStream) -> Duration {
 }
 
 #[test]
+fn fin_timeouts_close_half_closed_sessions_gracefully() {
+    for (driver, timeout) in DRIVERS
+        .into_iter()
+        .flat_map(|driver| [(driver, Duration::ZERO), (driver, SHORT)])
+    {
+        for client_closes in [true, false] {
+            let backend = BackendSettings {
+                client_fin_timeout: (!client_closes).then_some(timeout),
+                endpoint_fin_timeout: client_closes.then_some(timeout),
+                ..BackendSettings::default()
+            };
+            let (watched, _endpoint, connections) = handing_over(driver, &ClientSettings::default(), &backend, 8);
+            let client = watched.dial();
+            let server = connections.next();
+            let (closing, silent) = if client_closes {
+                (&client, &server)
+            } else {
+                (&server, &client)
+            };
+            let sent = crate::bed::pattern(1, 1 << 20);
+            std::thread::scope(|scope| {
+                scope.spawn(|| {
+                    (&*closing).write_all(&sent).expect("write");
+                    closing.shutdown(std::net::Shutdown::Write).expect("shutdown");
+                });
+                assert!(read_to_end(silent) == (sent.clone(), End::Fin));
+            });
+            assert_eq!(read_to_end(closing).1, End::Fin);
+            expect_reason(&watched, if client_closes { "client_fin" } else { "backend_fin" });
+        }
+    }
+}
+
+#[test]
 fn write_stall_closes_spliced_and_copied_sessions() {
     for driver in DRIVERS {
         for pipes in [8, 0] {

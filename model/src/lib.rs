@@ -89,12 +89,12 @@ pub mod plan {
     #[deprecated(note = "use `EndpointPhase`")]
     pub use guideway_plan::plan::EndpointPhase as Standing;
     pub use guideway_plan::plan::{
-        Affinity, AffinityGroup, AffinityKind, Algorithm, Amplification, BackendSettings, BackendTls, Balancing,
-        Certificate, Choice, ClientPrefix, ClientSettings, ClientTrust, ClusterGuard, DatagramBounds, EndpointPhase,
-        Entry, GuardSettings, HostPattern, Keepalive, KeyKind, LimitScope, Listener, ListenerName, ListenerService,
-        NoChoice, OpaqueListener, Phase, Plan, Pool, PoolId, ProxyIn, ProxyOut, ProxyVersion, Rate, Refusal,
-        Replication, Roots, Route, SourceFilter, Specificity, Standby, TlsHandling, TlsListener, TlsPort, UdpSettings,
-        Unmatched, Upstream, Why,
+        AcceptLimit, Affinity, AffinityGroup, AffinityKind, Algorithm, Amplification, BackendSettings, BackendTls,
+        Balancing, Certificate, Choice, ClientPrefix, ClientSettings, ClientTrust, ClusterGuard, DatagramBounds,
+        EndpointPhase, Entry, GuardSettings, HostPattern, Keepalive, KeyKind, LimitScope, Listener, ListenerName,
+        ListenerService, NoChoice, OpaqueListener, Phase, Plan, Pool, PoolId, ProxyIn, ProxyOut, ProxyVersion, Rate,
+        Refusal, Replication, Roots, Route, SourceFilter, Specificity, Standby, TlsHandling, TlsListener,
+        TlsParameters, TlsPort, UdpSettings, Unmatched, Upstream, Why,
     };
     pub use guideway_state::plan::{compile, compile_on, compile_opened, compile_with};
 }

@@ -106,6 +106,8 @@ GLOBAL int refuse(struct __sk_buff *skb, u32 reason)
 	}
 	if (reason == ENDPOINT_LIMIT && s->full & WAITS)
 		s->packet.tcp_flags = 0;
+	if (reason == CONNECTION_LIMIT && s->listener.flags & WAITS_AT_LIMIT && is_at_limit(OF_LISTENER, s->listener.limits[OF_LISTENER]))
+		s->packet.tcp_flags = 0;
 	if (reason >= ACL_DENIED && reason <= CONNECTION_LIMIT && s->listener.flags & DROP_REFUSED)
 		s->packet.tcp_flags = 0;
 	/* User space holds the SYN, and repeats it with the same options. */

@@ -549,6 +549,8 @@ pub(crate) mod listener_flag {
     pub(crate) const KERNEL_ONLY: u32 = 256;
     /// Pins have no versions yet, and an affinity entry comes first.
     pub(crate) const ENTRY_BEFORE_PIN: u32 = 512;
+    /// The listener's limit is an accept limit: a SYN beyond it is dropped, and the client repeats it.
+    pub(crate) const WAITS_AT_LIMIT: u32 = 1024;
 }
 
 pub(crate) mod config_flag {

@@ -9,6 +9,8 @@
 
 use std::time::Duration;
 
+use guideway_plan::plan::BackendSettings;
+
 use crate::abi::{FROM_CLIENT, FROM_ENDPOINT, Flow, cookie, flag, mode};
 use crate::session::Reason;
 
@@ -23,6 +25,8 @@ const LINGER: i64 = 5 * SECOND;
 const AFTER_REPLIES: i64 = SECOND / 2;
 /// With DirectReturn only the client's FIN is seen. The session ends after [`LINGER`] of silence, but the endpoint may yet reply.
 const HALF_CLOSED_LINGER: i64 = 60 * SECOND;
+/// The lowest idle timeout of a half-closed connection. Unlike the proxy, the node cannot repeat data that is lost before the FIN.
+const SHORTEST_FIN_TIMEOUT: i64 = 60 * SECOND;
 /// Longer than any gap between two retransmissions. A client whose data was dropped for lack of a lease may miss its reset, and gets another.
 const LONGEST_LINGER: i64 = 125 * SECOND;
 /// The half-open timeout and the linger while the table or the half-open budget is nearly full.
@@ -81,6 +85,16 @@ impl FlowSettings {
     pub(crate) fn report_interval(&self) -> i64 {
         (self.idle / 4).min(LONGEST_REPORT_INTERVAL)
     }
+}
+
+/// The idle timeout of a connection that only one side has closed, if the policy has one.
+pub(crate) fn fin_timeout(flow: &Flow, settings: &BackendSettings) -> Option<i64> {
+    let timeout = match [FROM_CLIENT, FROM_ENDPOINT].map(|side| flow.has(flag::FIN[side])) {
+        [true, false] => settings.endpoint_fin_timeout,
+        [false, true] => settings.client_fin_timeout,
+        [true, true] | [false, false] => None,
+    };
+    timeout.map(|timeout| nanoseconds(timeout).max(SHORTEST_FIN_TIMEOUT))
 }
 
 fn is_half_closed(flow: &Flow) -> bool {
@@ -253,6 +267,29 @@ mod tests {
                 ..Situation::default()
             },
         )
+    }
+
+    #[test]
+    fn fin_timeouts_apply_to_half_closed_flows_and_outlast_retransmissions() {
+        let settings = BackendSettings {
+            client_fin_timeout: Some(Duration::ZERO),
+            endpoint_fin_timeout: Some(Duration::from_secs(90)),
+            ..BackendSettings::default()
+        };
+        let (client, endpoint) = (flag::FIN[FROM_CLIENT], flag::FIN[FROM_ENDPOINT]);
+        let timeout = |flags| {
+            fin_timeout(
+                &Flow {
+                    flags,
+                    ..Flow::default()
+                },
+                &settings,
+            )
+        };
+        assert_eq!(
+            [0, client, endpoint, client | endpoint].map(timeout),
+            [None, Some(90 * SECOND), Some(60 * SECOND), None]
+        );
     }
 
     #[test]

@@ -129,6 +129,7 @@ pub(crate) fn obstacle_on(listener: &Listener, front @ (settings, tls): Front<'_
     let is_tcp = listener.socket.protocol == Protocol::Tcp;
     let setting = (pool.balancing.per_datagram.then_some("per-datagram balancing"))
         .or_else(|| (is_tcp && pool.overflows()).then_some("standby.overflow"))
+        .or_else(|| accept_setting(settings).filter(|_| is_tcp && !starts_in_proxy))
         .or_else(|| client_setting(settings, is_tcp))
         .or_else(|| endpoints(pool).find_map(|(_, upstream)| backend_setting(upstream, mode, is_tcp)));
     if let Some(setting) = setting {
@@ -153,6 +154,21 @@ fn has_mixed_scopes(pool: &Pool) -> bool {
 fn has_dual_stack_affinity(pool: &Pool) -> bool {
     let has_family = |is_ipv4: bool| endpoints(pool).any(|(endpoint, _)| endpoint.is_ipv4() == is_ipv4);
     pool.affinity.kind != AffinityKind::FiveTuple && has_family(true) && has_family(false)
+}
+
+/// The program has one limit for each listener, and refuses clients above a rate.
+fn accept_setting(settings: &ClientSettings) -> Option<&'static str> {
+    let limits = &settings.accept_limits;
+    first_set([
+        (
+            limits.iter().any(|limit| limit.connections_per_second.is_some()),
+            "connectionsPerSecond in acceptLimits",
+        ),
+        (
+            !limits.is_empty() && settings.guard.connections.is_some(),
+            "connectionLimit.value beside acceptLimits",
+        ),
+    ])
 }
 
 fn client_setting(settings: &ClientSettings, is_tcp: bool) -> Option<&'static str> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use guideway_forwarding::{Event, Reason};
 use guideway_plan::diagnosis::Cause;
 use guideway_plan::node::Protocol;
-use guideway_plan::plan::{BackendSettings, ClientSettings, GuardSettings, Rate, SourceFilter};
+use guideway_plan::plan::{AcceptLimit, BackendSettings, ClientSettings, GuardSettings, Rate, SourceFilter};
 use guideway_plan::resource::ForwardingMode;
 
 use crate::bed::frames::{IN, syn, tcp};
@@ -88,6 +88,28 @@ fn a_connection_limit_frees_its_place_with_the_last_packet() {
     node.forward(&tcp((client(true, 0), vip(true), IN), "R", (101, None), &[]));
     assert_eq!(admitted(&node, 2..9), 1);
     node.wait_for(Event::Refused(Reason::ConnectionLimit));
+}
+
+#[test]
+fn a_syn_beyond_an_accept_limit_passes_when_it_is_repeated() {
+    let limit = |name: &str, connections| AcceptLimit {
+        name: name.to_owned(),
+        connections: Some(connections),
+        connections_per_second: None,
+    };
+    let settings = ClientSettings {
+        accept_limits: vec![limit("all", 9), limit("db", 2)],
+        ..ClientSettings::default()
+    };
+    let node = Node::serving(
+        socket(true, Protocol::Tcp),
+        pool(true, &[1], mode(ForwardingMode::Nat)),
+        settings,
+    );
+    (0..2).for_each(|number| _ = connect(&node, client(true, number), vip(true)));
+    assert_eq!(admitted(&node, 2..3), 0);
+    node.forward(&tcp((client(true, 0), vip(true), IN), "R", (101, None), &[]));
+    assert_eq!(admitted(&node, 2..3), 1);
 }
 
 #[test]

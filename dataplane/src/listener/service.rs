@@ -13,6 +13,7 @@ use crate::listener::ListenerState;
 use crate::listener::proxy_policy::ProxyPolicy;
 use crate::listener::sni_router::SniRouter;
 use crate::state::Shared;
+use crate::state::limits::accept::AcceptLimits;
 
 /// How a socket's connections are routed.
 #[derive(Clone, Debug)]
@@ -62,6 +63,17 @@ impl Service {
         match self {
             Service::Opaque(listener_state) => listener_state.proxy_policy.as_ref(),
             Service::Tls(router) => router.proxy_policy.as_ref(),
+        }
+    }
+
+    /// The limits at which the socket stops accepting.
+    pub(crate) fn accept_limits(&self, shared: &Shared) -> AcceptLimits {
+        let scopes = &shared.guards.scopes;
+        match self {
+            Service::Opaque(state) => {
+                AcceptLimits::new(state.counters.names.namespace(), &state.settings.accept_limits, scopes)
+            }
+            Service::Tls(router) => router.accept_limits(scopes),
         }
     }
 

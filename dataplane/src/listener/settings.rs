@@ -15,6 +15,10 @@ pub(crate) struct SessionSettings {
     pub(crate) timeouts: Timeouts,
     /// Up to this age, a session repeats a connect that its last endpoint has refused.
     pub(crate) retry_timeout: Duration,
+    /// The idle timeouts of a half-closed session that waits for the client's FIN, and for the endpoint's.
+    pub(crate) fin_timeouts: [Option<Duration>; 2],
+    /// At this age, a session that waits for an endpoint slot is closed.
+    pub(crate) queue_timeout: Option<Duration>,
     /// Socket options toward the endpoint.
     pub(crate) tuning: Tuning,
     /// The outbound PROXY header.
@@ -45,6 +49,8 @@ impl SessionSettings {
                 hears_keepalive: client.keepalive.is_none(),
             },
             retry_timeout: backend.retry_timeout.unwrap_or_default(),
+            fin_timeouts: [backend.client_fin_timeout, backend.endpoint_fin_timeout],
+            queue_timeout: backend.queue_timeout,
             tuning: Tuning {
                 keepalive: backend.keepalive,
                 user_timeout: backend.user_timeout,

@@ -22,7 +22,8 @@ use crate::listener::ListenerState;
 use crate::listener::proxy_policy::ProxyPolicy;
 use crate::listener::settings::SessionSettings;
 use crate::state::Shared;
-use crate::state::limits::scope::{Scope, ScopeKey};
+use crate::state::limits::accept::AcceptLimits;
+use crate::state::limits::scope::{Scope, ScopeKey, Scopes};
 use crate::tls::credentials::Credentials;
 use crate::tls::server::Server;
 
@@ -82,6 +83,19 @@ pub(crate) struct NoRoute {
 }
 
 impl SniRouter {
+    /// The accept limits that all listeners have. One listener's limit must not hold up the clients of another.
+    pub(crate) fn accept_limits(&self, scopes: &Scopes) -> AcceptLimits {
+        let Some((first, others)) = self.port.listeners.split_first() else {
+            return AcceptLimits::default();
+        };
+        let namespace = &first.name.namespace;
+        let common = first.settings.accept_limits.iter().filter(|limit| {
+            (others.iter())
+                .all(|other| other.name.namespace == *namespace && other.settings.accept_limits.contains(limit))
+        });
+        AcceptLimits::new(namespace, common, scopes)
+    }
+
     /// Builds the router of `port`, or reuses `previous` if nothing has changed.
     pub(crate) fn of(
         socket: SocketKey,

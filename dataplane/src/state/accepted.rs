@@ -10,6 +10,8 @@ use std::sync::{Mutex, PoisonError};
 
 use guideway_plan::node::SocketKey;
 
+use crate::state::limits::accept::AcceptPermit;
+
 /// Beyond this, the worker that has accepted a connection keeps it.
 const CAPACITY: usize = 64;
 
@@ -19,6 +21,7 @@ pub(crate) struct Accepted {
     pub(crate) listener: SocketKey,
     pub(crate) socket: OwnedFd,
     pub(crate) client: SocketAddr,
+    pub(crate) permit: Option<AcceptPermit>,
 }
 
 /// A worker closes its queue before every command, so no connection waits here during a change of plan, an upgrade or a shutdown.

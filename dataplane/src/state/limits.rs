@@ -1,5 +1,6 @@
 //! The counters that admission control shares between workers.
 
+pub(crate) mod accept;
 pub(crate) mod clients;
 pub(crate) mod cluster;
 pub(crate) mod endpoint_slots;

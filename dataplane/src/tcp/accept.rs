@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use guideway_plan::plan::Refusal;
 
-use crate::admission::fair_share;
+use crate::admission::{Permit, fair_share};
 use crate::core::close_reason::CloseReason;
 use crate::core::session::{Event, Ops, Session};
 use crate::core::slab::Key;
@@ -15,6 +15,7 @@ use crate::listener::proxy_policy::{ProxyPolicy, ProxyVerdict};
 use crate::listener::service::Service;
 use crate::listener::sni_router::SniRouter;
 use crate::listener::{ListenerState, Selection};
+use crate::state::accepted::Accepted;
 use crate::tcp::interest::Interest;
 use crate::tcp::preread::Preread;
 use crate::tcp::proxy_inbound::ProxyInbound;
@@ -23,26 +24,40 @@ use crate::tcp::sessions::Sessions;
 use crate::tcp::stats::{SessionStats, Sockets};
 use crate::tcp::tls_state::Tls;
 
+type Opened = (Record, Ops);
+
 impl Sessions {
     /// Starts a session for an accepted connection. The caller has reserved its capacity and file descriptors.
-    pub(crate) fn accept(&mut self, service: &Service, socket: OwnedFd, client: SocketAddr) {
+    pub(crate) fn accept(&mut self, service: &Service, accepted: Accepted) {
+        if let Some((mut record, ops)) = self.open(service, accepted.socket, accepted.client) {
+            Permit::add_accept(&mut record.permit, accepted.permit, &self.shared);
+            self.begin(record, ops);
+        }
+    }
+
+    /// A new session and its first operations; `None` if the connection is rejected.
+    fn open(&mut self, service: &Service, socket: OwnedFd, client: SocketAddr) -> Option<Opened> {
         self.stats.trace_accepted(&service.counters().names, client, &socket);
         // These connections wait for client data before the listener's limits apply.
         let needs_preread = service.proxy_policy().is_some() || service.is_client_first();
         if needs_preread && !fair_share::admits(service.counters(), &self.shared) {
-            return self.reject_unread(service, socket, client, CloseReason::ConnectionLimit);
+            self.reject_unread(service, socket, client, CloseReason::ConnectionLimit);
+            return None;
         }
         let Some(proxy_policy) = service.proxy_policy() else {
             return self.enter(service, socket, client);
         };
         match proxy_policy.verdict(client.ip()) {
             ProxyVerdict::Plain => self.enter(service, socket, client),
-            ProxyVerdict::Header => self.await_header(service, proxy_policy, socket, client),
-            ProxyVerdict::Refused => self.reject_unread(service, socket, client, CloseReason::ProxyUntrusted),
+            ProxyVerdict::Header => Some(self.await_header(service, proxy_policy, socket, client)),
+            ProxyVerdict::Refused => {
+                self.reject_unread(service, socket, client, CloseReason::ProxyUntrusted);
+                None
+            }
         }
     }
 
-    fn enter(&mut self, service: &Service, socket: OwnedFd, client: SocketAddr) {
+    fn enter(&mut self, service: &Service, socket: OwnedFd, client: SocketAddr) -> Option<Opened> {
         match service {
             Service::Opaque(listener_state) => self.admit(listener_state, socket, client),
             Service::Tls(router) => self.start_tls_preread(router, socket, client),
@@ -50,7 +65,7 @@ impl Sessions {
     }
 
     /// Starts a session on a plain TCP listener.
-    pub(super) fn admit(&mut self, listener_state: &Rc<ListenerState>, socket: OwnedFd, client: SocketAddr) {
+    fn admit(&mut self, listener_state: &Rc<ListenerState>, socket: OwnedFd, client: SocketAddr) -> Option<Opened> {
         let session = self.stats.open(&listener_state.counters, client);
         let (hash, choice) = listener_state.choose(client, None, &self.shared, self.clock.now());
         let Selection {
@@ -61,7 +76,8 @@ impl Sessions {
             Ok(first) => first,
             Err(reason) => {
                 let refusal = listener_state.refusal(reason, &self.shared);
-                return self.reject(&session, socket, reason, refusal);
+                self.reject(&session, socket, reason, refusal);
+                return None;
             }
         };
         let (machine, ops) = Session::start(attempt);
@@ -72,17 +88,18 @@ impl Sessions {
             hash,
             attempt,
         });
-        self.begin(record, ops);
+        Some((record, ops))
     }
 
     /// Starts a session on a TLS port.
-    pub(super) fn start_tls_preread(&mut self, router: &Rc<SniRouter>, socket: OwnedFd, client: SocketAddr) {
+    fn start_tls_preread(&mut self, router: &Rc<SniRouter>, socket: OwnedFd, client: SocketAddr) -> Option<Opened> {
         let session = self.stats.await_listener(&router.counters, client);
         let permit = match router.admit(client, &self.shared, self.clock.now()) {
             Ok(permit) => permit,
             Err((reason, refusal)) => {
                 self.stats.unrouted(&session);
-                return self.reject(&session, socket, reason, refusal);
+                self.reject(&session, socket, reason, refusal);
+                return None;
             }
         };
         let (machine, ops) = Session::greet();
@@ -91,10 +108,16 @@ impl Sessions {
         record.tls = Some(Box::new(Tls::new(router, self.clock.now())));
         // With `TCP_DEFER_ACCEPT`, data has usually arrived.
         record.client.ready.set(Ready::READABLE);
-        self.begin(record, ops);
+        Some((record, ops))
     }
 
-    fn await_header(&mut self, service: &Service, proxy_policy: &ProxyPolicy, socket: OwnedFd, client: SocketAddr) {
+    fn await_header(
+        &mut self,
+        service: &Service,
+        proxy_policy: &ProxyPolicy,
+        socket: OwnedFd,
+        client: SocketAddr,
+    ) -> Opened {
         let (machine, ops) = Session::greet();
         let (session, tls) = match service {
             Service::Opaque(listener_state) => (self.stats.open(&listener_state.counters, client), None),
@@ -106,7 +129,7 @@ impl Sessions {
         let mut record = Record::new(machine, session, &proxy_policy.session_settings, socket);
         record.tls = tls;
         record.proxy_inbound = Some(Box::new(ProxyInbound::new(service, proxy_policy)));
-        self.begin(record, ops);
+        (record, ops)
     }
 
     fn reject_unread(&mut self, service: &Service, socket: OwnedFd, client: SocketAddr, reason: CloseReason) {

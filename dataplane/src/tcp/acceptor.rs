@@ -21,6 +21,7 @@ use crate::io::sockets;
 use crate::io::token::Token;
 use crate::listener::service::Service;
 use crate::state::accepted::Accepted;
+use crate::state::limits::accept::AcceptLimits;
 use crate::state::{Admission, Shared};
 use crate::tcp::sessions::Sessions;
 
@@ -28,6 +29,8 @@ use crate::tcp::sessions::Sessions;
 const BATCH: usize = 64;
 /// How long accepting pauses when file descriptors or session capacity run out.
 const PAUSE: Duration = Duration::from_millis(50);
+/// How long it pauses at an accept limit. A free place stays unused for up to this long.
+const LIMIT_PAUSE: Duration = Duration::from_millis(2);
 
 /// The listening sockets of one worker.
 #[derive(Debug)]
@@ -52,6 +55,7 @@ struct Acceptor {
     key: SocketKey,
     socket: OwnedFd,
     service: Service,
+    limits: AcceptLimits,
     /// The estimated queue length per event; see [`Acceptors::accept`].
     expected: usize,
     /// An event in this round means that the last batch did not empty the queue.
@@ -101,6 +105,8 @@ enum BatchEnd {
     Shortage,
     /// The node is at its session capacity.
     Full,
+    /// The socket is at one of its accept limits.
+    Limit,
 }
 
 impl Acceptors {
@@ -137,14 +143,17 @@ impl Acceptors {
 
     /// Pauses a socket if a resource has run out.
     fn pause_after(&mut self, index: u32, end: BatchEnd, now: Micros) {
-        let pauses = match end {
+        let (pauses, pause) = match end {
             BatchEnd::Empty | BatchEnd::Batch => return,
-            BatchEnd::Shortage => &self.shared.metrics.pauses_shortage,
-            BatchEnd::Full => &self.shared.metrics.pauses_sessions,
+            BatchEnd::Shortage => (&self.shared.metrics.pauses_shortage, PAUSE),
+            BatchEnd::Full => (&self.shared.metrics.pauses_sessions, PAUSE),
+            BatchEnd::Limit => (&self.shared.metrics.pauses_limit, LIMIT_PAUSE),
         };
         pauses.increment(1);
         self.watch(index, EventFlags::empty());
-        self.paused.push((index, now.after(PAUSE)));
+        let until = now.after(pause);
+        let position = self.paused.partition_point(|(_, other)| *other <= until);
+        self.paused.insert(position, (index, until));
     }
 
     fn is_paused(&self, index: u32) -> bool {
@@ -183,6 +192,7 @@ impl Acceptors {
                 .filter(|_| !change.closes(acceptor.key))
             {
                 Some(service) => {
+                    acceptor.limits = service.accept_limits(&self.shared);
                     let previous = std::mem::replace(&mut acceptor.service, service);
                     acceptor.tune(Some(&previous));
                 }
@@ -216,6 +226,7 @@ impl Acceptors {
                 key,
                 socket,
                 service: service.clone(),
+                limits: service.accept_limits(&self.shared),
                 expected: 1,
                 left_over_in: None,
                 multishot: None,
@@ -274,6 +285,9 @@ fn take(shared: &Shared, acceptor: &mut Acceptor, max: usize, sessions: &mut Ses
         if !sessions.has_reserve() {
             return (BatchEnd::Shortage, count);
         }
+        let Ok(permit) = acceptor.limits.reserve(sessions.clock.now()) else {
+            return (BatchEnd::Limit, count);
+        };
         match shared.reserve_session() {
             Admission::Granted => {}
             Admission::Shortage => return (BatchEnd::Shortage, count),
@@ -282,18 +296,19 @@ fn take(shared: &Shared, acceptor: &mut Acceptor, max: usize, sessions: &mut Ses
         let errno = match acceptor.next() {
             Ok((socket, client)) => {
                 count += 1;
-                let listener = acceptor.key;
+                acceptor.limits.take_tokens(sessions.clock.now());
                 let connection = Accepted {
-                    listener,
+                    listener: acceptor.key,
                     socket,
                     client,
+                    permit,
                 };
                 let kept = match acceptor.service.terminates_tls() {
                     true => balance::pass_on(sessions, connection),
                     false => Some(connection),
                 };
-                if let Some(Accepted { socket, client, .. }) = kept {
-                    sessions.accept_on(listener.port, &acceptor.service, socket, client);
+                if let Some(connection) = kept {
+                    sessions.accept_on(&acceptor.service, connection);
                 }
                 continue;
             }

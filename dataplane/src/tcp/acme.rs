@@ -4,8 +4,6 @@
 //! consumed from any other connection, which then becomes a session as usual. Challenges last seconds, so the few connections that
 //! have to wait are polled and need no place in epoll.
 
-use std::net::SocketAddr;
-use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use guideway_accounting::Shares;
@@ -16,6 +14,7 @@ use crate::core::acme::{Opening, classify};
 use crate::core::time::Micros;
 use crate::listener::proxy_policy::ProxyVerdict;
 use crate::listener::service::Service;
+use crate::state::accepted::Accepted;
 use crate::tcp::sessions::Sessions;
 
 /// Connections of one namespace that may wait for their first bytes on one worker. Further ones are peeked at only once.
@@ -37,9 +36,7 @@ pub(super) struct Undecided {
 #[derive(Debug)]
 struct Connection {
     service: Service,
-    socket: OwnedFd,
-    client: SocketAddr,
-    port: u16,
+    accepted: Accepted,
     deadline: Micros,
     /// How many bytes were there last time, so that they are not parsed again.
     peeked: usize,
@@ -63,16 +60,15 @@ impl Undecided {
 
 impl Sessions {
     /// Like [`Sessions::accept`], unless the connection is a validation request for a pending challenge.
-    pub(crate) fn accept_on(&mut self, port: u16, service: &Service, socket: OwnedFd, client: SocketAddr) {
+    pub(crate) fn accept_on(&mut self, service: &Service, accepted: Accepted) {
+        let (port, client) = (accepted.listener.port, accepted.client);
         let is_pending = (self.shared.acme.load().as_ref()).is_some_and(|acme| acme.requests.contains_key(&port));
         if !is_pending || self.shared.is_banned(&service.counters().names.listener, client) {
-            return self.accept(service, socket, client);
+            return self.accept(service, accepted);
         }
         let connection = Connection {
             service: service.clone(),
-            socket,
-            client,
-            port,
+            accepted,
             deadline: self.clock.now().after(TIMEOUT),
             peeked: 0,
         };
@@ -104,7 +100,7 @@ impl Sessions {
         let (opening, acme) = (connection.peek(&mut buffer), self.shared.acme.load_full());
         let pending = acme
             .as_ref()
-            .and_then(|acme| Some((acme, acme.requests.get(&connection.port)?)));
+            .and_then(|acme| Some((acme, acme.requests.get(&connection.accepted.listener.port)?)));
         let namespace = connection.service.counters().names.namespace();
         match (opening, pending) {
             (Opening::Partial, Some(_))
@@ -115,13 +111,13 @@ impl Sessions {
             }
             (Opening::Validation(request, header), Some((acme, requests))) if requests.contains(&request) => {
                 // The header has arrived, so one call takes all of it.
-                if header == 0 || recv(&connection.socket, &mut buffer[..header], RecvFlags::empty()).is_ok() {
-                    acme.responder.take(connection.socket);
+                if header == 0 || recv(&connection.accepted.socket, &mut buffer[..header], RecvFlags::empty()).is_ok() {
+                    acme.responder.take(connection.accepted.socket);
                 }
                 self.release_capacity();
             }
             (Opening::Partial | Opening::Other | Opening::Validation(..), _) => {
-                self.accept(&connection.service, connection.socket, connection.client);
+                self.accept(&connection.service, connection.accepted);
             }
         }
     }
@@ -129,7 +125,7 @@ impl Sessions {
 
 impl Connection {
     fn peek(&mut self, buffer: &mut [u8]) -> Opening {
-        let length = match recv(&self.socket, &mut *buffer, RecvFlags::PEEK) {
+        let length = match recv(&self.accepted.socket, &mut *buffer, RecvFlags::PEEK) {
             Err(Errno::AGAIN | Errno::INTR) => return Opening::Partial,
             Ok((0, _)) | Err(_) => return Opening::Other,
             Ok((length, _)) => length,
@@ -138,7 +134,7 @@ impl Connection {
             return Opening::Partial;
         }
         let policy = self.service.proxy_policy();
-        let policy = policy.filter(|policy| policy.verdict(self.client.ip()) == ProxyVerdict::Header);
+        let policy = policy.filter(|policy| policy.verdict(self.accepted.client.ip()) == ProxyVerdict::Header);
         match classify(&buffer[..length], policy.map(|policy| policy.settings.max_header_bytes)) {
             Opening::Partial if length == buffer.len() => Opening::Other,
             opening => opening,

@@ -96,7 +96,10 @@ impl Sessions {
         self.timers.arm_connect(&mut self.records, key);
         match self.acquire_slot(key, endpoint_state.limit) {
             SlotState::Acquired => {}
-            SlotState::Waiting => return None,
+            SlotState::Waiting => {
+                self.timers.arm_connect(&mut self.records, key);
+                return None;
+            }
             SlotState::Refused => return self.fail_for_limit(key),
         }
         let source = self.shared.sources.choose(address, hash, attempt.sources_tried);
@@ -391,6 +394,15 @@ impl Sessions {
     pub(super) fn waits_for_slot(&self, key: Key) -> bool {
         let slot = self.records.get(key).and_then(|record| record.slot.as_ref());
         slot.is_some_and(|slot| slot.is_waiting())
+    }
+
+    /// Lets a queued session wait until `deadline`, and then ends it without trying another endpoint.
+    pub(super) fn wait_in_queue(&mut self, key: Key, deadline: Micros) {
+        if self.clock.now() < deadline {
+            self.timers.rearm(&mut self.records, key, deadline);
+        } else if let Some(Event::ConnectFailed { reason, .. }) = self.fail_for_limit(key) {
+            self.handle_event(key, Event::ConnectFailed { next: None, reason });
+        }
     }
 
     /// Fails an attempt because the endpoint's wait queue is full or the wait timed out.

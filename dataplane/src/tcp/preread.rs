@@ -15,6 +15,7 @@ use guideway_x509::Violation;
 use rustls::ProtocolVersion;
 use rustls::server::Accepted;
 
+use crate::admission::Permit;
 use crate::core::client_hello::{self, BadHello, Hello, ParsedHello, Version};
 use crate::core::close_reason::CloseReason;
 use crate::core::session::{Event, Side};
@@ -276,6 +277,7 @@ impl Preread<'_> {
     /// Admits a session after preread, and selects its first endpoint.
     pub(super) fn assign(&mut self, listener_state: &Rc<ListenerState>) -> Result<(), CloseReason> {
         let record = &mut *self.record;
+        let accept = Permit::take_accept(&mut record.permit);
         let (client, earlier) = (record.stats.client, record.permit.take());
         let (hash, choice) = listener_state.choose(client, earlier, self.shared, self.now);
         let Selection {
@@ -290,6 +292,7 @@ impl Preread<'_> {
             }
         };
         (record.affinity_ref, record.permit) = (affinity_ref, permit);
+        Permit::add_accept(&mut record.permit, accept, self.shared);
         record.session_settings = Rc::clone(&listener_state.session_settings);
         record.dial = Some(Dial {
             listener_state: Rc::clone(listener_state),

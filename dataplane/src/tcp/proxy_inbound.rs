@@ -13,6 +13,7 @@ use guideway_accounting::HeaderKind;
 use guideway_plan::plan::ProxyIn;
 use guideway_plan::trace::Step;
 
+use crate::admission::Permit;
 use crate::core::close_reason::CloseReason;
 use crate::core::proxy_protocol::{Header, HeaderReader, Instead, Reading, Tlvs, Version};
 use crate::core::session::{Event, Side};
@@ -195,6 +196,7 @@ impl Preread<'_> {
             Service::Tls(router) => {
                 let router = Rc::clone(router.newest());
                 record.session_settings = Rc::clone(&router.session_settings);
+                let accept = Permit::take_accept(&mut record.permit);
                 match router.admit(record.stats.client, self.shared, self.now) {
                     Ok(permit) => record.permit = permit,
                     Err((reason, refusal)) => {
@@ -202,6 +204,7 @@ impl Preread<'_> {
                         return Some(refused(reason, false));
                     }
                 }
+                Permit::add_accept(&mut record.permit, accept, self.shared);
                 self.needs_timer = true;
                 self.read_hello_after_header(&first)
             }

@@ -227,7 +227,7 @@ impl Sessions {
                     } else if let Some(port) = record.port(to) {
                         sockets::shutdown_write(&port.socket);
                     }
-                    None
+                    self.timers.arm_fin(&mut self.records, key, to)
                 }
                 Op::Connect(attempt) => self.connect(key, attempt),
                 Op::Close { reason, reset } => {
@@ -410,6 +410,15 @@ impl Sessions {
         if record.is_stalled(now) {
             return self.handle_event(key, Event::Killed(CloseReason::WriteStall));
         }
+        if let Some(deadline) = record.queue_deadline() {
+            return self.wait_in_queue(key, deadline);
+        }
+        if let Some((_, event)) = record.fin_deadline().filter(|(deadline, _)| *deadline <= now) {
+            // TLS may linger to send its close_notify.
+            let idle = now.after(record.session_settings.timeouts.idle);
+            self.timers.rearm(&mut self.records, key, idle);
+            return self.handle_event(key, event);
+        }
         let expiry = record
             .machine
             .expiry(&record.session_settings.timeouts, &record.stats.moments(), now);
@@ -417,10 +426,7 @@ impl Sessions {
             Expiry::Later(deadline) => {
                 record.sample_segments(now);
                 self.stats.check_progress(&mut record.stats);
-                let deadline = record
-                    .stall
-                    .as_ref()
-                    .map_or(deadline, |watch| watch.next_inspection().min(deadline));
+                let deadline = record.earliest(deadline);
                 self.timers.rearm(&mut self.records, key, deadline);
             }
             Expiry::Greeting => {

@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use crate::core::expiry::{Expiry, Phase};
-use crate::core::session::Side;
+use crate::core::session::{Event, Half, Side, State};
 use crate::core::slab::{Key, Slab};
 use crate::core::stall::{Queue, StallWatch};
 use crate::core::time::Micros;
@@ -86,6 +86,18 @@ impl Timers {
         self.rearm(records, key, deadline.min(now.after(DEMOTE_AFTER)));
     }
 
+    /// Starts the wait for a side's FIN, if that has a timeout of its own. Returns the event that ends a session which does not wait.
+    pub(super) fn arm_fin(&mut self, records: &mut Slab<Record>, key: Key, awaited: Side) -> Option<Event> {
+        let record = records.get_mut(key)?;
+        let timeout = record.session_settings.fin_timeouts[awaited.index()]?;
+        record.stats.touched = self.clock.now();
+        if timeout.is_zero() && record.uring.is_none() {
+            return record.fin_deadline().map(|(_, event)| event);
+        }
+        self.arm_demotion(records, key);
+        None
+    }
+
     fn time(&mut self, records: &mut Slab<Record>, key: Key, phase: Phase) {
         let now = self.clock.now();
         let Some(record) = records.get_mut(key) else {
@@ -108,8 +120,40 @@ impl Record {
             Expiry::Later(deadline) => deadline,
             Expiry::Greeting | Expiry::Connect | Expiry::FirstByte | Expiry::Idle | Expiry::Duration => now,
         };
+        self.earliest(deadline)
+    }
+
+    /// The earliest of `deadline` and those that [`Expiry`] does not know.
+    pub(super) fn earliest(&self, deadline: Micros) -> Micros {
         let stall = self.stall.as_ref().map(|watch| watch.next_inspection());
-        stall.map_or(deadline, |check| check.min(deadline))
+        let fin = self.fin_deadline().map(|(deadline, _)| deadline);
+        [stall, fin, self.queue_deadline()]
+            .into_iter()
+            .flatten()
+            .fold(deadline, Micros::min)
+    }
+
+    /// When a half-closed session stops waiting for the other FIN, and the event that then ends it. It is closed as if that FIN had
+    /// come, unless bytes of that side would be lost.
+    pub(super) fn fin_deadline(&self) -> Option<(Micros, Event)> {
+        let State::Relaying { halves, first_end } = self.machine.state() else {
+            return None;
+        };
+        let side = first_end?.other();
+        let deadline = self
+            .stats
+            .touched
+            .after(self.session_settings.fin_timeouts[side.index()]?);
+        match halves[side.index()] {
+            Half::Receiving | Half::Filling => Some((deadline, Event::Ended { side })),
+            Half::Sending { .. } | Half::Draining { .. } | Half::Ended => Some((deadline, Event::Idle)),
+        }
+    }
+
+    /// When a session that waits for an endpoint slot gives up, if it has a queue timeout.
+    pub(super) fn queue_deadline(&self) -> Option<Micros> {
+        let timeout = self.session_settings.queue_timeout?;
+        (self.slot.as_ref()?.is_waiting()).then(|| self.stats.opened.after(timeout))
     }
 
     /// Whether the write stall timeout has expired for either side.

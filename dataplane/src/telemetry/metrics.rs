@@ -57,7 +57,7 @@ metric!(
     Counter,
     Count,
     &["cause"],
-    "Times a listening socket paused accepting; cause is shortage (out of file descriptors or memory) or sessions (the node is at its session capacity)."
+    "Times a listening socket paused accepting; cause is shortage (out of file descriptors or memory), sessions (the node is at its session capacity) or accept_limit (clients wait at one of the listener's acceptLimits)."
 );
 metric!(
     FAIR_SHARE_REFUSALS,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use guideway_plan::plan::{ClientSettings, ClientTrust};
+use guideway_plan::plan::{ClientSettings, ClientTrust, TlsParameters};
 use guideway_x509::ClientVerifier;
 use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
@@ -19,6 +19,7 @@ pub(crate) struct ServerSettings {
     policy: Option<Arc<ClientTrust>>,
     gateway: Option<Arc<ClientTrust>>,
     alpn_protocols: Vec<String>,
+    parameters: TlsParameters,
 }
 
 /// How a listener answers a ClientHello.
@@ -37,6 +38,7 @@ impl ServerSettings {
             policy: settings.clients.clone(),
             gateway: settings.gateway_clients.clone(),
             alpn_protocols: settings.alpn_protocols.clone(),
+            parameters: settings.tls_parameters.clone(),
         }
     }
 
@@ -69,9 +71,14 @@ impl Server {
             }
         }
         let clients = (!trusts.is_empty()).then(|| Arc::new(verifier));
-        // Fails only if the provider lacks suites for a version, and this one has them.
-        let builder = ServerConfig::builder_with_provider(Arc::clone(provider));
-        let builder = builder.with_protocol_versions(&VERSIONS).ok()?;
+        let (mut allowed, parameters) = (CryptoProvider::clone(provider), &settings.parameters);
+        (allowed.cipher_suites).retain(|suite| !parameters.refused_ciphers.contains(&suite.suite().into()));
+        (allowed.kx_groups).retain(|group| !parameters.refused_groups.contains(&group.name().into()));
+        let mut versions = VERSIONS.to_vec();
+        versions.retain(|version| !parameters.refused_versions.contains(&version.version.into()));
+        // Fails only without a version, suite or group, which validation rules out.
+        let builder = ServerConfig::builder_with_provider(Arc::new(allowed));
+        let builder = builder.with_protocol_versions(&versions).ok()?;
         let builder = match clients.clone() {
             Some(verifier) => builder.with_client_cert_verifier(verifier),
             None => builder.with_no_client_auth(),

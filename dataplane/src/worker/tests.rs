@@ -14,6 +14,7 @@ use crate::config::Config;
 use crate::core::plan_change::PlanChange;
 use crate::io::sockets::tuning::Tuning;
 use crate::io::sockets::{self, Listen};
+use crate::state::accepted::Accepted;
 
 const SEED: Seed = Seed([9; 16]);
 
@@ -131,7 +132,16 @@ fn full_ring_falls_back_to_connect_syscall() {
         thread.sessions.in_burst(|sessions| {
             for (socket, client) in accepted {
                 assert_eq!(sessions.shared.reserve_session(), crate::state::Admission::Granted);
-                sessions.accept(&service, socket, client);
+                let (listener, permit) = (plan.listeners[0].socket, None);
+                sessions.accept(
+                    &service,
+                    Accepted {
+                        listener,
+                        socket,
+                        client,
+                        permit,
+                    },
+                );
             }
         });
         thread.run();
@@ -219,7 +229,13 @@ fn silent_connections_of_one_namespace_do_not_hide_the_acme_validation_of_anothe
         let copy = accepted.try_clone().expect("dup");
         accepted.set_nonblocking(true).expect("O_NONBLOCK");
         assert_eq!(shared.reserve_session(), crate::state::Admission::Granted);
-        worker.sessions.accept_on(80, &service, accepted.into(), address);
+        let accepted = Accepted {
+            listener: SocketKey { port: 80, ..key },
+            socket: accepted.into(),
+            client: address,
+            permit: None,
+        };
+        worker.sessions.accept_on(&service, accepted);
         (client, copy)
     };
     let _silent: Vec<TcpStream> = (0..330).map(|_| connect("greedy").0).collect();

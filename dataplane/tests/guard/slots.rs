@@ -109,6 +109,33 @@ fn wait_timeout_causes_redispatch() {
 }
 
 #[test]
+fn queue_timeout_replaces_the_connect_timeout() {
+    let short = Duration::from_millis(1);
+    for (driver, is_patient) in DRIVERS.into_iter().flat_map(|driver| [(driver, true), (driver, false)]) {
+        let endpoint = Endpoint::named("served");
+        let backend = BackendSettings {
+            max_connections: Some(1),
+            max_waiting: 10,
+            connect_timeout: Some(if is_patient { 500 * short } else { 100 * TIMEOUT }),
+            queue_timeout: Some(if is_patient { 100 * TIMEOUT } else { short }),
+            ..BackendSettings::default()
+        };
+        let (_bed, port) = start(driver, &[endpoint.share()], &backend);
+        let served = dial(port.address());
+        assert_eq!(read_exactly(&served, 6), b"served");
+        let mut waiting = dial(port.address());
+        if is_patient {
+            (0..12).for_each(|_| expect_silence(&mut waiting));
+            drop(served);
+            assert_eq!(read_exactly(&waiting, 6), b"served");
+        } else {
+            expect_reset(&mut waiting);
+            expect_closed(port.number(), "endpoint_limit", 1.0);
+        }
+    }
+}
+
+#[test]
 fn full_wait_queue_redispatches_immediately() {
     for driver in DRIVERS {
         let endpoints = [Endpoint::echo(), Endpoint::echo()];

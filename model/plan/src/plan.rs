@@ -25,9 +25,9 @@ pub use self::pool::EndpointPhase as Standing;
 pub use self::pool::{AffinityGroup, Balancing, EndpointPhase, Entry, Pool, PoolId, Standby, Upstream};
 pub use self::tls::{BackendTls, HostPattern, Roots, Specificity, TlsHandling, TlsListener, TlsPort, Unmatched};
 pub use guideway_resources::settings::{
-    Affinity, AffinityKind, Algorithm, Amplification, BackendSettings, Certificate, ClientPrefix, ClientSettings,
-    ClientTrust, ClusterGuard, DatagramBounds, GuardSettings, Keepalive, LimitScope, ProxyIn, ProxyOut, ProxyVersion,
-    QuicSettings, Rate, Refusal, Replication, SourceFilter, UdpSettings,
+    AcceptLimit, Affinity, AffinityKind, Algorithm, Amplification, BackendSettings, Certificate, ClientPrefix,
+    ClientSettings, ClientTrust, ClusterGuard, DatagramBounds, GuardSettings, Keepalive, LimitScope, ProxyIn, ProxyOut,
+    ProxyVersion, QuicSettings, Rate, Refusal, Replication, SourceFilter, TlsParameters, UdpSettings,
 };
 
 /// The data plane's complete, immutable configuration. Unchanged tables and listeners are shared with the previous

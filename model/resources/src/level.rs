@@ -29,6 +29,8 @@ pub const IMPORTED_SETTINGS: u32 = 8;
 /// Introduced an endpoint's `maxConnections`, `preferredFamily`, `healthCheck.passive` and `healthCheck.expectedMD5`, a health check's
 /// `active.connectTimeout` and `passive.ignoreResets`, and `retryTimeout`.
 pub const ENDPOINT_SETTINGS: u32 = 9;
+/// Introduced `acceptLimits`, `queueTimeout`, `clientFinTimeout`, `endpointFinTimeout`, and a listener's TLS versions, ciphers and curves.
+pub const CONNECTION_SETTINGS: u32 = 9;
 /// Introduced kernel forwarding.
 pub const KERNEL_FORWARDING: u32 = 7;
 /// Introduced KubernetesSources.

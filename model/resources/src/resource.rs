@@ -81,7 +81,7 @@ pub use self::client_traffic_policy::{
     AmplificationGuard, Authorization, AuthorizationAction, AuthorizationPrincipal, AuthorizationRule,
     ClientCertificate, ClientConnection, ClientConnectionLimit, ClientIdentity, ClientProxyProtocol, ClientRateLimit,
     ClientTcpTimeout, ClientTimeout, ClientTls, ClientTlsTimeout, ClientTrafficPolicy, ClientTrafficPolicySpec,
-    ClientUdp, ConnectionRate, DatagramRateLimit, RateUnit, RefusalAction,
+    ClientUdp, ConnectionRate, DatagramRateLimit, RateUnit, RefusalAction, TlsVersion,
 };
 pub use self::config_map::ConfigMap;
 pub use self::drain::{

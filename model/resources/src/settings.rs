@@ -17,7 +17,7 @@ use crate::network::Network;
 
 pub use self::balancing::{Affinity, AffinityKind, Algorithm, QuicSettings, Replication};
 pub use self::guard::{
-    Amplification, ClientPrefix, ClusterGuard, DatagramBounds, GuardSettings, LimitScope, Rate, Refusal,
+    AcceptLimit, Amplification, ClientPrefix, ClusterGuard, DatagramBounds, GuardSettings, LimitScope, Rate, Refusal,
 };
 pub use self::port_range::PortRange;
 pub use self::sources::SourceFilter;
@@ -48,6 +48,8 @@ pub struct ClientSettings {
     pub gateway_clients: Option<Arc<ClientTrust>>,
     /// Application protocols that a listener offers where it terminates TLS, the preferred one first. Default: none.
     pub alpn_protocols: Vec<String>,
+    /// What a listener negotiates where it terminates TLS.
+    pub tls_parameters: TlsParameters,
     /// The protocol whose clients may ask for TLS in plaintext on a TLS listener. Default: none.
     pub start_tls: Option<StartTls>,
     /// The server name whose route takes the clients of a Passthrough listener that send no ClientHello. Default: none.
@@ -58,6 +60,8 @@ pub struct ClientSettings {
     pub backend_certificate: Option<Arc<Certificate>>,
     /// The ACL, connection limits and rate limits.
     pub guard: GuardSettings,
+    /// The limits at which the listener stops accepting.
+    pub accept_limits: Vec<AcceptLimit>,
 }
 
 /// An endpoint's BackendTrafficPolicy settings. `None` falls back to the listener, then to the node's configuration.
@@ -73,6 +77,10 @@ pub struct BackendSettings {
     pub tcp_idle_timeout: Option<Duration>,
     /// Closes a session whose pending writes to either side make no progress for this long. Default: off.
     pub write_stall_timeout: Option<Duration>,
+    /// Idle timeout after the endpoint's FIN, until the client's.
+    pub client_fin_timeout: Option<Duration>,
+    /// Idle timeout after the client's FIN, until the endpoint's.
+    pub endpoint_fin_timeout: Option<Duration>,
     /// TCP keepalive toward endpoints. Default: off.
     pub keepalive: Option<Keepalive>,
     /// `TCP_USER_TIMEOUT` toward endpoints (RFC 5482). Default: the kernel's.
@@ -85,6 +93,8 @@ pub struct BackendSettings {
     pub max_connections_scope: LimitScope,
     /// Maximum sessions queued for an endpoint that is at its limit.
     pub max_waiting: u32,
+    /// The age at which a queued session is closed. Default: it waits for the connect timeout at each endpoint.
+    pub queue_timeout: Option<Duration>,
     /// Whether sessions are proxied or forwarded in the kernel.
     pub forwarding: ForwardingMode,
     /// Whether NAT and the proxy keep the client's address as the source. False with DirectReturn, which needs no return path.
@@ -108,6 +118,17 @@ pub struct UdpSettings {
     pub one_way: bool,
     /// The flow ends after this many replies (DNS: 1). Default: not limited.
     pub expected_replies: Option<u32>,
+}
+
+/// The TLS parameters that a listener refuses, by their IANA code points.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TlsParameters {
+    /// Protocol versions.
+    pub refused_versions: Vec<u16>,
+    /// Cipher suites.
+    pub refused_ciphers: Vec<u16>,
+    /// Key exchange groups.
+    pub refused_groups: Vec<u16>,
 }
 
 /// Client certificate verification settings.

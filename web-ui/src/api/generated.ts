@@ -2626,6 +2626,8 @@ export interface components {
             connectionLimit?: components["schemas"]["dev.guideway.v1alpha1.ClientConnectionLimit"];
             /** @description Rate limits on new connections and new UDP flows. */
             rateLimit?: components["schemas"]["dev.guideway.v1alpha1.ClientRateLimit"];
+            /** @description Limits on TCP and TLS connections at which further clients wait, instead of being refused. */
+            acceptLimits?: components["schemas"]["dev.guideway.v1alpha1.AcceptLimit"][];
         };
         /**
          * @description Limits on TCP and TLS connections; those of UDP flows are in `udp`. A connection over a limit is refused with
@@ -2689,6 +2691,21 @@ export interface components {
          * @enum {string}
          */
         "dev.guideway.v1alpha1.RateUnit": "Second" | "Minute" | "Hour";
+        /** @description A limit at which a listener stops accepting, so that clients wait in the listen backlog. It applies to each node. */
+        "dev.guideway.v1alpha1.AcceptLimit": {
+            /** @description The listeners of a namespace that use the same name count their connections together. */
+            name: string;
+            /**
+             * Format: int32
+             * @description Maximum open connections. Default: unlimited.
+             */
+            connections?: number;
+            /**
+             * Format: int32
+             * @description Maximum new connections per second. Default: unlimited.
+             */
+            connectionsPerSecond?: number;
+        };
         /** @description TCP keepalive; an empty object enables it with the kernel's defaults. */
         "dev.guideway.v1alpha1.TcpKeepalive": {
             /**
@@ -2820,12 +2837,28 @@ export interface components {
              *     take the route of this server name. Default: they are refused.
              */
             plaintextHostname?: string;
+            /** @description The lowest version in mode Terminate. Default: TLSv1.2. */
+            minVersion?: components["schemas"]["dev.guideway.v1alpha1.TlsVersion"];
+            /** @description The highest version in mode Terminate. Default: TLSv1.3. */
+            maxVersion?: components["schemas"]["dev.guideway.v1alpha1.TlsVersion"];
+            /**
+             * @description The allowed cipher suites in mode Terminate, by OpenSSL's names, such as `ECDHE-RSA-AES256-GCM-SHA384` or
+             *     `TLS_AES_256_GCM_SHA384`. A version of which none is listed keeps all of its own: AES-GCM and ChaCha20-Poly1305, with ECDHE.
+             */
+            ciphers?: string[];
+            /** @description The allowed key exchange groups in mode Terminate. Default: `P-256`, `P-384`, `X25519` and `X25519MLKEM768`. */
+            ecdhCurves?: string[];
         };
         /**
          * @description A protocol that asks for TLS in plaintext.
          * @enum {string}
          */
         "dev.guideway.v1alpha1.StartTls": "PostgreSQL";
+        /**
+         * @description A version of TLS.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.TlsVersion": "TLSv1.2" | "TLSv1.3";
         /** @description Consecutive ports of one TCP or UDP listener. A session goes to the port of the endpoint that its client has dialed. */
         "dev.guideway.v1alpha1.PortRange": {
             /**
@@ -2933,6 +2966,16 @@ export interface components {
             idleTimeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
             /** @description Closes a session whose queued data for one side has made no progress for this long. Default: off. */
             writeStallTimeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
+            /**
+             * @description Once the endpoint has sent its FIN, closes the session after this long without data from the client; `0s` closes it at once.
+             *     Default: `idleTimeout`.
+             */
+            clientFinTimeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
+            /**
+             * @description Once the client has sent its FIN, closes the session after this long without data from the endpoint; `0s` closes it at once.
+             *     Default: `idleTimeout`.
+             */
+            endpointFinTimeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
             /** @description How long sent bytes may stay unacknowledged (`TCP_USER_TIMEOUT`, RFC 5482). Default: the kernel's. */
             userTimeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
         };
@@ -3062,6 +3105,11 @@ export interface components {
              *     session waits up to `timeout.tcp.connectTimeout`, and then tries the next endpoint. Default 1024.
              */
             maxPendingRequests?: number;
+            /**
+             * @description Closes a connection that is still queued this long after it was accepted. Default: it waits for `connectTimeout` at each
+             *     endpoint.
+             */
+            queueTimeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
             /** @description Whether `perEndpoint.maxConnections` applies to each node or to the whole cluster. Each node has its own queue. Default: Node. */
             scope?: components["schemas"]["dev.guideway.v1alpha1.LimitScope"];
         };

@@ -11,7 +11,7 @@ use guideway_plan::plan::{ListenerName, Pool};
 use guideway_plan::resource::ForwardingMode;
 
 use super::flow_table::tracked::{Tracked, state};
-use super::listeners::endpoints;
+use super::listeners::{accept_limit, endpoints};
 use super::namespace_shares::{count_exceeded, fragment_interval};
 use super::services::Service;
 use super::{Inputs, Program, now};
@@ -293,7 +293,9 @@ fn most_half_open(inputs: &Inputs, service: &Service, pool: &Pool) -> i64 {
     });
     // With cookies, spoofed SYNs count toward no limit.
     let has_cookies = is_nat && service.names.socket.protocol == Protocol::Tcp && inputs.cookie_secret.is_some();
-    let connections = [guard.connections, guard.connections_per_route].into_iter().flatten();
+    let connections = [guard.connections, guard.connections_per_route, accept_limit(service)]
+        .into_iter()
+        .flatten();
     let per_second = guard.rate.map(|rate| {
         let amount = i64::try_from(rate.amount).unwrap_or(i64::MAX);
         amount.saturating_mul(SECOND) / nanoseconds(rate.period).max(1)

@@ -276,6 +276,16 @@ pub(super) fn has_cluster_scope(pool: &Pool) -> bool {
     entries.any(|entry| matches!(entry, Entry::Endpoint { upstream, .. } if counts_replicas(pool, &upstream.settings)))
 }
 
+/// The lowest accept limit. The program has one count for each listener, and none that listeners share.
+pub(super) fn accept_limit(service: &Service) -> Option<u32> {
+    let limits = service
+        .settings
+        .accept_limits
+        .iter()
+        .filter_map(|limit| limit.connections);
+    limits.min().filter(|_| service.names.socket.protocol == Protocol::Tcp)
+}
+
 fn follows_pins(service: &Service, pool: &Pool) -> bool {
     pool.key_kind(service.names.socket.protocol).is_pinned()
 }
@@ -298,7 +308,7 @@ fn encode_listener(inputs: &Inputs, service: &Service, pool: &Pool) -> abi::List
     let binding = |limit: u32| Some(limit).filter(|limit| *limit < config.max_flows);
     let limits = match service.names.socket.protocol {
         Protocol::Tcp => [
-            guard.connections,
+            guard.connections.or(accept_limit(service)),
             guard.connections_per_route,
             guard.connections_per_client,
         ],
@@ -349,6 +359,7 @@ fn listener_flags(inputs: &Inputs, service: &Service, pool: &Pool) -> u32 {
             service.settings.guard.refusal == Refusal::Drop,
             listener_flag::DROP_REFUSED,
         ),
+        (accept_limit(service).is_some(), listener_flag::WAITS_AT_LIMIT),
         (follows_pins(service, pool), listener_flag::HAS_PINS),
         (!inputs.proxied.is_empty(), listener_flag::HAS_PROXIED),
         (pool.group.is_some(), listener_flag::ANY_PORT),

@@ -24,7 +24,7 @@ use super::namespace_shares::HopShares;
 use super::transparent::TransparentRoute;
 use crate::abi::{Flow, MAX_TABLES, Tuple, mode};
 use crate::kernel::MAX_PORTS;
-use crate::lifetime::{FlowSettings, SECOND, nanoseconds};
+use crate::lifetime::{FlowSettings, SECOND, fin_timeout, nanoseconds};
 use crate::session::Reason;
 use crate::support;
 
@@ -466,6 +466,9 @@ impl Inputs {
             let idle = (backend.and_then(|backend| backend.tcp_idle_timeout))
                 .or(client.and_then(|client| client.tcp_idle_timeout));
             terms.idle = nanoseconds(idle.unwrap_or(self.config.idle_timeout));
+            if let Some(timeout) = backend.and_then(|backend| fin_timeout(flow, backend)) {
+                terms.idle = terms.idle.min(timeout);
+            }
             terms.max_duration = client
                 .and_then(|client| client.max_connection_duration)
                 .map(nanoseconds);

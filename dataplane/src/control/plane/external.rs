@@ -18,6 +18,7 @@ use crate::core::close_reason::CloseReason;
 use crate::core::desired_pins::Move;
 use crate::core::ejection;
 use crate::state::Shared;
+use crate::state::limits::accept::AcceptLimits;
 use crate::state::limits::endpoint_slots::EndpointSlot;
 use crate::state::limits::scope::ScopeKey;
 use crate::state::schedulers::Counted;
@@ -137,8 +138,13 @@ impl ExternalReporter {
         let slot = slot.and_then(|limit| EndpointSlot::readmit(shared, limit));
         let is_counted = pool.balancing.algorithm == Algorithm::LeastConnections;
         let counted = is_counted.then(|| Counted::new(&shared.schedulers.of(&pool.id), endpoint));
+        let accept_limits = AcceptLimits::new(
+            &labels.listener.namespace,
+            &settings.accept_limits,
+            &shared.guards.scopes,
+        );
         // The guard keeps the number under which the listener's clients are counted.
-        Box::new((permit, slot, counted, guard))
+        Box::new((accept_limits.readmit(), permit, slot, counted, guard))
     }
 
     /// The endpoints of a pool that fail this node's active or passive checks.

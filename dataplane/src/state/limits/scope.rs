@@ -18,6 +18,8 @@ pub(crate) enum ScopeKey {
     Route(PoolId),
     /// The sessions of a TLS port that have not been routed yet.
     Port(SocketKey),
+    /// The connections of the listeners that have an accept limit, by its namespace and name.
+    Accept(String, String),
 }
 
 /// The session count and rate bucket of one scope.
@@ -41,6 +43,10 @@ impl Scope {
 
     pub(crate) fn leave(&self) {
         self.sessions.fetch_sub(1, Ordering::AcqRel);
+    }
+
+    pub(crate) fn has_token(&self, bucket: &Bucket, now: Micros) -> bool {
+        bucket.take(self.full.load(Ordering::Acquire), now, 1).is_some()
     }
 
     /// Takes one token; returns whether there was one.

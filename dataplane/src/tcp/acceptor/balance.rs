@@ -28,19 +28,15 @@ impl Acceptors {
     pub(crate) fn take_passed(&self, sessions: &mut Sessions) {
         let shared = &self.shared;
         let handle = &shared.workers[sessions.worker_index];
-        for Accepted {
-            listener,
-            socket,
-            client,
-        } in handle.accepted.close()
-        {
+        for connection in handle.accepted.close() {
+            let listener = connection.listener;
             let acceptor = self.sockets.iter().flatten().find(|acceptor| acceptor.key == listener);
             // This worker may not have got its own socket yet.
             let service = acceptor
                 .map(|acceptor| acceptor.service.clone())
                 .or_else(|| Service::of(self.plan.as_ref()?, listener, None, shared));
             match service {
-                Some(service) => sessions.accept_on(listener.port, &service, socket, client),
+                Some(service) => sessions.accept_on(&service, connection),
                 None => shared.release_session(),
             }
         }

@@ -11,6 +11,7 @@ use guideway_plan::node::SocketKey;
 use guideway_plan::plan::{BackendSettings, Choice, ClientSettings, Why};
 
 use super::{SSL_REQUESTS, TLS_VERSIONS};
+use crate::admission::Permit;
 use crate::core::client_hello::{Hello, Version};
 use crate::core::close_reason::CloseReason;
 use crate::core::proxy_protocol::Tlvs;
@@ -22,6 +23,7 @@ use crate::listener::service::Service;
 use crate::listener::settings::SessionSettings;
 use crate::listener::{EndpointState, ListenerState};
 use crate::state::Shared;
+use crate::state::accepted::Accepted;
 use crate::state::handover::Incoming;
 use crate::state::handover::format::{self, Connection, Half, Phase, Profile, WorkerState};
 use crate::state::limits::endpoint_slots::EndpointSlot;
@@ -73,13 +75,31 @@ impl Sessions {
                 (_, Some(service)) => self.import_preread(saved, socket, service),
                 (_, None) => sockets::reset_on_close(&socket),
             }
+            let (index, generation) = saved.key;
+            if let Some((record, service)) = self
+                .records
+                .get_mut(Key { index, generation })
+                .zip(services.get(&profile.socket))
+            {
+                Permit::add_accept(
+                    &mut record.permit,
+                    service.accept_limits(&self.shared).readmit(),
+                    &self.shared,
+                );
+            }
         }
         for (key, descriptor) in &state.accepted {
             if let (Some(service), Some(socket)) = (services.get(key), incoming.take(*descriptor))
                 && let Ok(client) = sockets::peer_address(&socket)
             {
                 self.shared.session_adopted();
-                self.accept(service, socket, client);
+                let accepted = Accepted {
+                    listener: *key,
+                    socket,
+                    client,
+                    permit: service.accept_limits(&self.shared).readmit(),
+                };
+                self.accept(service, accepted);
             }
         }
     }

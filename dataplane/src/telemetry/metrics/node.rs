@@ -9,6 +9,7 @@ use crate::telemetry::metrics as list;
 pub(crate) struct NodeMetrics {
     pub(crate) pauses_shortage: Counter,
     pub(crate) pauses_sessions: Counter,
+    pub(crate) pauses_limit: Counter,
     pub(crate) fair_share_refusals: Counter,
     pub(crate) capacity: Gauge,
     pub(crate) generation: Gauge,
@@ -56,6 +57,7 @@ impl NodeMetrics {
         NodeMetrics {
             pauses_shortage: metrics::counter!(list::ACCEPT_PAUSES.name, "cause" => "shortage"),
             pauses_sessions: metrics::counter!(list::ACCEPT_PAUSES.name, "cause" => "sessions"),
+            pauses_limit: metrics::counter!(list::ACCEPT_PAUSES.name, "cause" => "accept_limit"),
             fair_share_refusals: metrics::counter!(list::FAIR_SHARE_REFUSALS.name),
             capacity: metrics::gauge!(list::SESSIONS_CAPACITY.name),
             generation: metrics::gauge!(list::PLAN_GENERATION.name),

@@ -141,6 +141,11 @@ pub(super) const CLIENT_TRAFFIC_POLICY: &[Row] = &[
         "connection.connectionLimit",
         "value perClient perRoute scope maxConnectionDuration",
     ),
+    noted(
+        "connection.acceptLimits[]",
+        "name connections connectionsPerSecond",
+        "On a TLS port, only the limits that all of its listeners have apply.",
+    ),
     applies("connection.rateLimit", "scope"),
     applies("connection.rateLimit.listener", "connections unit burst"),
     applies("connection.rateLimit.client", "connections unit burst"),
@@ -160,7 +165,11 @@ pub(super) const CLIENT_TRAFFIC_POLICY: &[Row] = &[
     ),
     applies("clientCertificate.caCertificateRefs[]", "group kind name namespace"),
     applies("clientCertificate.crlRefs[]", "group kind name namespace"),
-    noted("tls", "alpnProtocols startTLS plaintextHostname", BY_PROTOCOL),
+    noted(
+        "tls",
+        "alpnProtocols startTLS plaintextHostname minVersion maxVersion ciphers ecdhCurves",
+        BY_PROTOCOL,
+    ),
     noted(
         "portRange",
         "start end",
@@ -183,7 +192,7 @@ pub(super) const BACKEND_TRAFFIC_POLICY: &[Row] = &[
     ),
     applies(
         "timeout.tcp",
-        "connectTimeout retryTimeout firstByteTimeout idleTimeout writeStallTimeout userTimeout",
+        "connectTimeout retryTimeout firstByteTimeout idleTimeout writeStallTimeout clientFinTimeout endpointFinTimeout userTimeout",
     ),
     applies("tcpKeepalive", "probes idleTime interval"),
     applies("udp", "idleTimeout mode expectedReplies"),
@@ -201,7 +210,7 @@ pub(super) const BACKEND_TRAFFIC_POLICY: &[Row] = &[
     applies("forwarding", "mode preserveClientAddress"),
     applies("affinity.clientIP", "ipv4PrefixLength ipv6PrefixLength timeout"),
     applies("proxyProtocol", "version udp checksum"),
-    applies("circuitBreaker", "maxPendingRequests scope"),
+    applies("circuitBreaker", "maxPendingRequests queueTimeout scope"),
     applies("circuitBreaker.perEndpoint", "maxConnections"),
 ];
 

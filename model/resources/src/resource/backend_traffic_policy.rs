@@ -102,6 +102,14 @@ pub struct BackendTcpTimeout {
     /// Closes a session whose queued data for one side has made no progress for this long. Default: off.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub write_stall_timeout: Option<GatewayDuration>,
+    /// Once the endpoint has sent its FIN, closes the session after this long without data from the client; `0s` closes it at once.
+    /// Default: `idleTimeout`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_fin_timeout: Option<GatewayDuration>,
+    /// Once the client has sent its FIN, closes the session after this long without data from the endpoint; `0s` closes it at once.
+    /// Default: `idleTimeout`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub endpoint_fin_timeout: Option<GatewayDuration>,
     /// How long sent bytes may stay unacknowledged (`TCP_USER_TIMEOUT`, RFC 5482). Default: the kernel's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user_timeout: Option<GatewayDuration>,
@@ -137,7 +145,33 @@ pub enum UdpMode {
     OneWay,
 }
 
+impl BackendTcpTimeout {
+    fn check(&self, path: &str, errors: &mut FieldErrors) {
+        for (bounds, field, span) in [
+            (DurationBounds::WAIT, "connectTimeout", &self.connect_timeout),
+            (DurationBounds::WAIT, "firstByteTimeout", &self.first_byte_timeout),
+            (DurationBounds::RETRY, "retryTimeout", &self.retry_timeout),
+            (DurationBounds::LAST, "idleTimeout", &self.idle_timeout),
+            (DurationBounds::LAST, "writeStallTimeout", &self.write_stall_timeout),
+            (DurationBounds::FIN, "clientFinTimeout", &self.client_fin_timeout),
+            (DurationBounds::FIN, "endpointFinTimeout", &self.endpoint_fin_timeout),
+            (DurationBounds::USER_TIMEOUT, "userTimeout", &self.user_timeout),
+        ] {
+            bounds.check(span.as_ref(), &format!("{path}.{field}"), errors);
+        }
+    }
+}
+
 impl BackendTrafficPolicySpec {
+    /// Whether it has a field of `level::CONNECTION_SETTINGS`.
+    #[doc(hidden)]
+    pub fn has_connection_settings(&self) -> bool {
+        let tcp = &self.timeout.tcp;
+        tcp.client_fin_timeout.is_some()
+            || tcp.endpoint_fin_timeout.is_some()
+            || (self.circuit_breaker.iter()).any(|breaker| breaker.queue_timeout.is_some())
+    }
+
     /// Converts to the data plane's settings.
     pub fn settings(&self) -> BackendSettings {
         let length = |span: &Option<GatewayDuration>| span.as_ref().map(GatewayDuration::length);
@@ -150,6 +184,8 @@ impl BackendTrafficPolicySpec {
             first_byte_timeout: length(&tcp.first_byte_timeout),
             tcp_idle_timeout: length(&tcp.idle_timeout),
             write_stall_timeout: length(&tcp.write_stall_timeout),
+            client_fin_timeout: length(&tcp.client_fin_timeout),
+            endpoint_fin_timeout: length(&tcp.endpoint_fin_timeout),
             keepalive: self.tcp_keepalive.as_ref().map(TcpKeepalive::settings),
             user_timeout: length(&tcp.user_timeout),
             proxy: self.proxy_protocol.as_ref().map(BackendProxyProtocol::settings),
@@ -160,6 +196,7 @@ impl BackendTrafficPolicySpec {
                 .map(|breaker| breaker.scope)
                 .unwrap_or_default(),
             max_waiting,
+            queue_timeout: (self.circuit_breaker.as_ref()).and_then(|breaker| length(&breaker.queue_timeout)),
             forwarding: self.forwarding.mode,
             preserves_client_address: self.forwarding.preserve_client_address
                 && self.forwarding.mode != crate::settings::ForwardingMode::DirectReturn,
@@ -194,37 +231,8 @@ impl Rules for BackendTrafficPolicy {
                 );
             }
         }
-        for (bounds, path, span) in [
-            (
-                DurationBounds::WAIT,
-                "spec.timeout.tcp.connectTimeout",
-                &tcp.connect_timeout,
-            ),
-            (
-                DurationBounds::WAIT,
-                "spec.timeout.tcp.firstByteTimeout",
-                &tcp.first_byte_timeout,
-            ),
-            (
-                DurationBounds::RETRY,
-                "spec.timeout.tcp.retryTimeout",
-                &tcp.retry_timeout,
-            ),
-            (DurationBounds::LAST, "spec.timeout.tcp.idleTimeout", &tcp.idle_timeout),
-            (
-                DurationBounds::LAST,
-                "spec.timeout.tcp.writeStallTimeout",
-                &tcp.write_stall_timeout,
-            ),
-            (
-                DurationBounds::USER_TIMEOUT,
-                "spec.timeout.tcp.userTimeout",
-                &tcp.user_timeout,
-            ),
-            (DurationBounds::LAST, "spec.udp.idleTimeout", &spec.udp.idle_timeout),
-        ] {
-            bounds.check(span.as_ref(), path, errors);
-        }
+        tcp.check("spec.timeout.tcp", errors);
+        DurationBounds::LAST.check(spec.udp.idle_timeout.as_ref(), "spec.udp.idleTimeout", errors);
         if let Some(keepalive) = &spec.tcp_keepalive {
             keepalive.check("spec.tcpKeepalive", errors);
         }

@@ -28,7 +28,7 @@ pub use self::limits::{
     ClientConnection, ClientConnectionLimit, ClientIdentity, ClientRateLimit, ConnectionRate, RateUnit, RefusalAction,
 };
 pub use self::proxy_protocol::ClientProxyProtocol;
-pub use self::tls::ClientTls;
+pub use self::tls::{ClientTls, TlsVersion};
 pub use self::udp::{AmplificationGuard, ClientUdp, DatagramRateLimit};
 
 /// guideway.dev/v1alpha1 ClientTrafficPolicy.
@@ -144,6 +144,7 @@ impl ClientTrafficPolicySpec {
             gateway_clients: None,
             backend_certificate: None,
             alpn_protocols: self.tls.alpn_protocols.clone(),
+            tls_parameters: self.tls.parameters(),
             start_tls: self.tls.start_tls,
             plaintext_hostname: self
                 .tls
@@ -153,6 +154,7 @@ impl ClientTrafficPolicySpec {
             // Whether it is in force depends on the other listeners.
             port_range: None,
             guard: self.guard(sources),
+            accept_limits: self.connection.accept_limits.clone(),
         }
     }
 

@@ -61,6 +61,12 @@ impl DurationBounds {
         whole_seconds: false,
         rule: "must be between 1ms and 8784h; leave it out for the default",
     };
+    /// The idle timeout of a half-closed session, which may be zero.
+    pub(in crate::resource) const FIN: DurationBounds = DurationBounds {
+        min: Duration::ZERO,
+        rule: "must be at most 8784h; leave it out for idleTimeout",
+        ..DurationBounds::LAST
+    };
     /// For health checks: shorter intervals add too much load, and longer ones detect failures too late.
     pub(in crate::resource) const CHECK: DurationBounds = DurationBounds {
         min: Duration::from_millis(20),

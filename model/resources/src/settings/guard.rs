@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::SourceFilter;
+use crate::format;
 
 /// A listener's ACL, connection limits and rate limits. Except for `cluster`, all limits are per node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -46,6 +47,23 @@ pub struct ClusterGuard {
     pub rate: Option<Rate>,
     /// The per-client rate limit for new sessions, including UDP flows.
     pub rate_per_client: Option<Rate>,
+}
+
+/// A limit at which a listener stops accepting, so that clients wait in the listen backlog. It applies to each node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AcceptLimit {
+    /// The listeners of a namespace that use the same name count their connections together.
+    #[schemars(length(min = 1, max = 63), regex(pattern = format::DNS_LABEL))]
+    pub name: String,
+    /// Maximum open connections. Default: unlimited.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub connections: Option<u32>,
+    /// Maximum new connections per second. Default: unlimited.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 1_000_000))]
+    pub connections_per_second: Option<u32>,
 }
 
 /// Where sessions are counted.

@@ -273,6 +273,7 @@ fn object_level(object: &Object) -> u32 {
         {
             level::ENDPOINT_SETTINGS
         }
+        _ if has_connection_settings(object) => level::CONNECTION_SETTINGS,
         Object::ClientTrafficPolicy(policy)
             if policy.spec.port_range.is_some_and(|range| range.ports().len() > 10_000) =>
         {
@@ -320,6 +321,16 @@ fn object_level(object: &Object) -> u32 {
             State::TENANT_ISOLATION
         }
         _ => object.kind().level(),
+    }
+}
+
+fn has_connection_settings(object: &Object) -> bool {
+    match object {
+        Object::ClientTrafficPolicy(policy) => {
+            !policy.spec.connection.accept_limits.is_empty() || policy.spec.tls.sets_parameters()
+        }
+        Object::BackendTrafficPolicy(policy) => policy.spec.has_connection_settings(),
+        _ => false,
     }
 }
 

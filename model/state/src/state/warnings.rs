@@ -362,7 +362,16 @@ impl Context<'_> {
             ("tcpKeepalive", spec.tcp_keepalive.is_some(), stream),
             ("proxyProtocol", spec.proxy_protocol.is_some(), stream),
             ("udp", spec.udp != Default::default(), udp),
-            ("tls", !spec.tls.alpn_protocols.is_empty(), terminating),
+            (
+                "connection.acceptLimits",
+                !spec.connection.accept_limits.is_empty(),
+                stream,
+            ),
+            (
+                "tls",
+                !spec.tls.alpn_protocols.is_empty() || spec.tls.sets_parameters(),
+                terminating,
+            ),
             ("tls.startTLS", spec.tls.start_tls.is_some(), tls),
             (
                 "tls.plaintextHostname",

@@ -4,6 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::meta::is_default;
+use crate::resource::GatewayDuration;
+use crate::resource::time_span::DurationBounds;
 use crate::settings::LimitScope;
 use crate::validation::FieldErrors;
 
@@ -21,6 +23,10 @@ pub struct CircuitBreaker {
     /// session waits up to `timeout.tcp.connectTimeout`, and then tries the next endpoint. Default 1024.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_pending_requests: Option<u32>,
+    /// Closes a connection that is still queued this long after it was accepted. Default: it waits for `connectTimeout` at each
+    /// endpoint.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub queue_timeout: Option<GatewayDuration>,
     /// Whether `perEndpoint.maxConnections` applies to each node or to the whole cluster. Each node has its own queue. Default: Node.
     #[serde(skip_serializing_if = "is_default")]
     pub scope: LimitScope,
@@ -50,11 +56,17 @@ impl CircuitBreaker {
                 "must only be Cluster together with a limit: set perEndpoint.maxConnections",
             );
         }
-        if self.settings().0.is_none() && self.max_pending_requests.is_some() {
-            errors.forbidden(
-                format!("{path}.maxPendingRequests"),
-                "must only be set together with perEndpoint.maxConnections: without that limit no connection is queued",
-            );
+        for (field, is_set) in [
+            ("maxPendingRequests", self.max_pending_requests.is_some()),
+            ("queueTimeout", self.queue_timeout.is_some()),
+        ] {
+            if is_set && self.settings().0.is_none() {
+                errors.forbidden(
+                    format!("{path}.{field}"),
+                    "must only be set together with perEndpoint.maxConnections: without that limit no connection is queued",
+                );
+            }
         }
+        DurationBounds::WAIT.check(self.queue_timeout.as_ref(), &format!("{path}.queueTimeout"), errors);
     }
 }

@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::meta::is_default;
 use crate::resource::GatewayDuration;
+use crate::resource::rules::repeated;
 use crate::resource::time_span::DurationBounds;
-use crate::settings::{ClientPrefix, ClusterGuard, LimitScope, Rate};
+use crate::settings::{AcceptLimit, ClientPrefix, ClusterGuard, LimitScope, Rate};
 use crate::validation::FieldErrors;
 
 /// Connection and rate limits.
@@ -21,6 +22,10 @@ pub struct ClientConnection {
     /// Rate limits on new connections and new UDP flows.
     #[serde(skip_serializing_if = "is_default")]
     pub rate_limit: ClientRateLimit,
+    /// Limits on TCP and TLS connections at which further clients wait, instead of being refused.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 4))]
+    pub accept_limits: Vec<AcceptLimit>,
 }
 
 /// Limits on TCP and TLS connections; those of UDP flows are in `udp`. A connection over a limit is refused with
@@ -174,6 +179,7 @@ impl ClientConnection {
     }
 
     pub(super) fn check(&self, path: &str, errors: &mut FieldErrors) {
+        check_accept_limits(&self.accept_limits, &format!("{path}.acceptLimits"), errors);
         let limit = &self.connection_limit;
         DurationBounds::LAST.check(
             limit.max_connection_duration.as_ref(),
@@ -202,5 +208,23 @@ impl ClientConnection {
                 format_args!("must be at most value, {all}"),
             );
         }
+    }
+}
+
+fn check_accept_limits(limits: &[AcceptLimit], path: &str, errors: &mut FieldErrors) {
+    for (index, limit) in limits.iter().enumerate() {
+        if limit.connections.or(limit.connections_per_second).is_none() {
+            errors.forbidden(
+                format!("{path}[{index}]"),
+                "must limit something: set connections or connectionsPerSecond",
+            );
+        }
+    }
+    let names = Vec::from_iter(limits.iter().map(|limit| &limit.name));
+    for (index, first) in repeated(&names) {
+        errors.duplicate(
+            format!("{path}[{index}].name"),
+            format_args!("it is {path}[{first}].name too"),
+        );
     }
 }
