@@ -20,9 +20,13 @@ impl HaProxy {
     pub fn start(sections: &str, address: SocketAddr) -> HaProxy {
         let folder = tempfile::tempdir().expect("a temporary directory can be made");
         let file = folder.path().join("haproxy.cfg");
-        let text = format!(
-            "global\n  maxconn 500\ndefaults\n  timeout connect 10s\n  timeout client 60s\n  timeout server 60s\n{sections}"
-        );
+        let global = if sections.lines().any(|line| line == "global") {
+            ""
+        } else {
+            "global\n  maxconn 500\n"
+        };
+        let text =
+            format!("{global}defaults\n  timeout connect 10s\n  timeout client 60s\n  timeout server 60s\n{sections}");
         std::fs::write(&file, text).expect("the configuration can be written");
         unprivileged::own(folder.path());
         let mut arguments = unprivileged::arguments();

@@ -279,7 +279,7 @@ fn https_checks_agree() {
 #[test]
 fn tls_termination_and_client_certificates_agree() {
     let cluster = Cluster::start_single();
-    let port = cluster.free_port();
+    let [port, strict, recent] = [(); 3].map(|()| cluster.free_port());
     let [red, blue, _] = endpoints(&cluster);
     let folder = tempfile::tempdir().expect("a directory");
     let [server, client, untrusted] =
@@ -289,12 +289,15 @@ fn tls_termination_and_client_certificates_agree() {
     std::fs::write(&bundle, parts.concat()).expect("a file");
     unprivileged::own(folder.path());
     let sections = format!(
-        "listen db\n bind ADDRESS:{port} ssl crt {} verify required ca-file {}\n \
-         use_backend blue if {{ ssl_fc_sni blue.example }}\n server a {}\nbackend blue\n server a {}",
-        bundle.display(),
+        "listen db\n bind ADDRESS:{port} ssl crt {bundle} verify required ca-file {}\n \
+         use_backend blue if {{ ssl_fc_sni blue.example }}\n server a {}\nbackend blue\n server a {}\n\
+         frontend choices\n default_backend blue\n \
+         bind ADDRESS:{strict} ssl crt {bundle} no-tlsv13 ciphers ECDHE+AESGCM:CHACHA20:!AES128:-CHACHA20\n \
+         bind ADDRESS:{recent} ssl crt {bundle} ssl-min-ver TLSv1.3 ciphersuites TLS_AES_256_GCM_SHA384 curves secp384r1:P-256",
         client.certificate.display(),
         red.address(),
-        blue.address()
+        blue.address(),
+        bundle = bundle.display(),
     );
     let pair = Pair::start(&cluster, port, &sections);
     for (label, name, certificate, is_served) in [
@@ -305,6 +308,22 @@ fn tls_termination_and_client_certificates_agree() {
     ] {
         pair.agree(port, &is_served, |listener| {
             tls_client::is_greeted(listener, label, &["-servername", name], certificate)
+        });
+    }
+    for (port, arguments, is_served) in [
+        (strict, "-cipher ECDHE-ECDSA-AES256-GCM-SHA384", true),
+        (strict, "-cipher AES128:CHACHA20", false),
+        (strict, "-tls1_3", false),
+        (recent, "-groups P-384", true),
+        (recent, "-groups X25519", false),
+        (recent, "-ciphersuites TLS_AES_128_GCM_SHA256", false),
+        (recent, "-tls1_2", false),
+    ] {
+        pair.agree(port, &(arguments, is_served), |listener| {
+            (
+                arguments,
+                tls_client::is_greeted(listener, "blue", &Vec::from_iter(arguments.split(' ')), None),
+            )
         });
     }
 }

@@ -3,7 +3,9 @@
 //! Needs nginx and the tools: openssl.
 
 use std::fmt::Debug;
+use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use guideway_chaos_tests::certificate::Certificate;
@@ -112,9 +114,9 @@ fn weights_acls_and_sni_agree() {
 }
 
 #[test]
-fn resets_and_limits_agree() {
+fn resets_limits_and_half_closes_agree() {
     let cluster = Cluster::start_single();
-    let (addresses, [reset, limited]) = (cluster.addresses(), [(); 2].map(|()| cluster.free_port()));
+    let (addresses, [reset, limited, closing, half]) = (cluster.addresses(), [(); 4].map(|()| cluster.free_port()));
     let [red, blue] =
         [("red", 0), ("blue", 1)].map(|(label, number)| Endpoint::start(label, addresses.endpoint(number)));
     let listener = std::net::TcpListener::bind((addresses.endpoint(2), 0)).expect("a free port");
@@ -124,8 +126,20 @@ fn resets_and_limits_agree() {
         stream.peek(&mut [0])?;
         socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO))
     });
+    // It replies to a FIN if it is asked to, and otherwise keeps the connection.
+    let listener = std::net::TcpListener::bind((addresses.endpoint(3), 0)).expect("a free port");
+    let (late, kept) = (listener.local_addr().unwrap(), Arc::new(Mutex::new(Vec::new())));
+    let _late = listen::Tcp::start(listener, move |mut stream, _| {
+        if stream.read_to_end(&mut Vec::new())? > 0 {
+            return stream.write_all(b"late");
+        }
+        kept.lock().expect("no panic").push(stream);
+        Ok(())
+    });
     let stream = format!(
-        "upstream reset {{ server {red_address}; server {resetting} fail_timeout=1h; }}\n\
+        "server {{ listen ADDRESS:{closing}; proxy_pass {late}; }}\n\
+         server {{ listen ADDRESS:{half}; proxy_half_close on; proxy_pass {late}; }}\n\
+         upstream reset {{ server {red_address}; server {resetting} fail_timeout=1h; }}\n\
          server {{ listen ADDRESS:{reset}; proxy_pass reset; }}\n\
          upstream limited {{ server {red_address} max_conns=1; server {blue_address} max_conns=2 max_fails=0; }}\n\
          server {{ listen ADDRESS:{limited}; proxy_pass limited; }}"
@@ -142,6 +156,14 @@ fn resets_and_limits_agree() {
         labels.sort_unstable();
         labels.join(" ")
     });
+    for (port, request, reply) in [(closing, "", ""), (half, "request", "late")] {
+        pair.agree(port, &Some(reply.to_owned()), |listener| {
+            let mut stream = traffic::connect_from(listener, (client, 0).into()).ok()?;
+            stream.write_all(request.as_bytes()).ok()?;
+            stream.shutdown(std::net::Shutdown::Write).ok()?;
+            std::io::read_to_string(stream).ok()
+        });
+    }
 }
 
 #[test]

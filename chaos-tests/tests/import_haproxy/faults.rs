@@ -1,10 +1,11 @@
 //! The import agrees with HAProxy at limits, under faults, and on what is invalid.
 
-use std::io::Write;
-use std::net::{SocketAddr, TcpListener};
+use std::io::{ErrorKind, Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener};
+use std::time::Duration;
 
 use guideway_chaos_tests::workload::listen;
-use guideway_chaos_tests::workload::traffic::Session;
+use guideway_chaos_tests::workload::traffic::{self, Session};
 use guideway_chaos_tests::{Cluster, Endpoint, binary, program, wait};
 use socket2::{SockFilter, SockRef};
 
@@ -59,6 +60,62 @@ fn full_servers_and_a_dead_primary_agree() {
     let drop_all = [SockFilter::new(0x06, 0, 0, 0)];
     SockRef::from(&agent).attach_filter(&drop_all).expect("a filter");
     pair.agree(checked, &"blue".to_owned(), |listener| backend_for(listener, client));
+}
+
+#[test]
+fn accept_limits_and_timeouts_agree() {
+    let cluster = Cluster::start_single();
+    let ([one, other, queue, fin], client) = ([(); 4].map(|()| cluster.free_port()), cluster.addresses().client(0));
+    let [red, ..] = endpoints(&cluster);
+    // Its backlog takes the connections, and never closes them.
+    let silent = TcpListener::bind((red.address().ip(), 0)).expect("a free port");
+    let (red, silent) = (red.address(), silent.local_addr().expect("it is bound"));
+    let sections = format!(
+        "global\n maxconn 3\n\
+         listen one\n bind ADDRESS:{one}\n maxconn 2\n server a {red}\n\
+         listen other\n bind ADDRESS:{other}\n server a {red}\n\
+         listen queue\n bind ADDRESS:{queue}\n timeout connect 1h\n timeout queue 100\n server a {red} maxconn 1\n\
+         listen fin\n bind ADDRESS:{fin}\n timeout tunnel 1h\n timeout server-fin 100\n server a {silent}"
+    );
+    let pair = Pair::start(&cluster, other, &sections);
+    for port in [one, other, queue] {
+        pair.agree(port, &"red".to_owned(), |listener| backend_for(listener, client));
+    }
+    pair.agree(queue, &"none".to_owned(), |listener| {
+        let _held = Session::open(listener, client);
+        backend_for(listener, client)
+    });
+    pair.agree(fin, &Some(0), |listener| {
+        let mut stream = traffic::connect_from(listener, (client, 0).into()).ok()?;
+        stream.shutdown(Shutdown::Write).ok()?;
+        stream.read(&mut [0]).ok()
+    });
+
+    for address in pair.addresses {
+        let open = |port| Session::open((address, port).into(), client).expect("there is room");
+        // A client of `port` gets no greeting, and no reset, until the session ends.
+        let waits_for = |port, session: Session| {
+            let mut stream =
+                traffic::connect_from((address, port).into(), (client, 0).into()).expect("the backlog has room");
+            let timeout = stream.read_timeout().expect("a socket option");
+            stream
+                .set_read_timeout(Some(Duration::from_millis(200)))
+                .expect("it is not zero");
+            assert_eq!(
+                stream.read(&mut [0]).map_err(|error| error.kind()),
+                Err(ErrorKind::WouldBlock),
+                "{address}:{port}"
+            );
+            session.end().expect("a clean close");
+            stream.set_read_timeout(timeout).expect("a socket option");
+            stream.read_exact(&mut [0]).expect("a greeting");
+            stream
+        };
+        let (first, second) = (open(one), open(one));
+        let _third = waits_for(one, first);
+        let _fourth = open(other);
+        waits_for(other, second);
+    }
 }
 
 /// The server starts after it has refused Guideway twice.

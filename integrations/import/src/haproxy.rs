@@ -1,5 +1,6 @@
 //! The sections of an HAProxy configuration that balance connections.
 
+mod accept_limits;
 mod backend;
 mod bind;
 mod check;
@@ -35,6 +36,8 @@ pub(crate) struct Context<'a> {
     report: &'a Report<'a>,
     /// How many sections follow each stick table.
     table_users: OnceCell<BTreeMap<&'a str, usize>>,
+    /// The name of the first section that the global `maxconn` was translated for.
+    first_service: OnceCell<String>,
 }
 
 pub(crate) fn translate(report: &Report<'_>, source: &Source, output: &mut service::Config) -> Result<(), Problem> {
@@ -43,6 +46,7 @@ pub(crate) fn translate(report: &Report<'_>, source: &Source, output: &mut servi
         config: &config,
         report,
         table_users: OnceCell::new(),
+        first_service: OnceCell::new(),
     };
     untranslated::check_other_sections(&config)?;
     // The sections that have manifests or an error, by their first line.
@@ -59,11 +63,7 @@ pub(crate) fn translate(report: &Report<'_>, source: &Source, output: &mut servi
             }
         }
     }
-    let uses_tls = output.services.iter().any(|service| {
-        (service.listeners.iter()).any(|listener| matches!(listener.protocol, service::Protocol::Terminate(_)))
-            || service.backends.values().any(|backend| backend.tls.is_some())
-    });
-    untranslated::report(&context, (&imported, &failed), uses_tls);
+    untranslated::report(&context, (&imported, &failed));
     Ok(())
 }
 

@@ -13,6 +13,7 @@ mod keepalived;
 mod manifests;
 mod metallb;
 mod nginx;
+mod openssl;
 mod pem;
 mod probe;
 mod report;
@@ -42,6 +43,10 @@ pub trait Host {
     /// Whether the servers on this machine's loopback addresses run on every node.
     fn shares_loopback(&self) -> bool {
         false
+    }
+    /// The number of CPUs, if it is known.
+    fn cpus(&self) -> Option<u32> {
+        None
     }
 }
 

@@ -22,14 +22,14 @@ const TRANSLATED: &str = "allow deny geo limit_conn limit_conn_dry_run limit_con
                           proxy_ssl_verify proxy_ssl_verify_depth proxy_timeout proxy_upload_rate resolver server \
                           set_real_ip_from split_clients ssl_alpn ssl_certificate ssl_certificate_key ssl_ciphers \
                           ssl_client_certificate ssl_crl ssl_ecdh_curve ssl_handshake_timeout ssl_preread \
-                          ssl_prefer_server_ciphers ssl_protocols ssl_verify_client ssl_verify_depth upstream";
+                          ssl_protocols ssl_verify_client ssl_verify_depth upstream";
 /// Logging and tuning, which no client or server can notice.
 const DROPPED: &str = "accounting accounting_id accounting_interval accounting_log accounting_perturb \
                        access_log error_log limit_conn_log_level log_format map_hash_bucket_size map_hash_max_size \
                        open_log_file_cache preread_buffer_size proxy_buffer_size proxy_protocol_timeout \
-                       proxy_ssl_session_reuse resolver_timeout ssl_dhparam ssl_session_cache ssl_session_ticket_key \
-                       ssl_session_tickets ssl_session_timeout status_zone tcp_nodelay variables_hash_bucket_size \
-                       variables_hash_max_size";
+                       proxy_ssl_session_reuse resolver_timeout ssl_dhparam ssl_prefer_server_ciphers ssl_session_cache \
+                       ssl_session_ticket_key ssl_session_tickets ssl_session_timeout status_zone tcp_nodelay \
+                       variables_hash_bucket_size variables_hash_max_size";
 /// The directives that a block may have several times.
 const REPEATABLE: &str = "access_log allow deny error_log geo limit_conn limit_conn_zone listen log_format map server \
                           set_real_ip_from split_clients ssl_certificate ssl_certificate_key ssl_session_ticket_key upstream";
@@ -43,7 +43,7 @@ struct Scope<'a> {
     report: &'a Report<'a>,
     stream: &'a Node,
     server: &'a Node,
-    /// `worker_processes`, unless it is `auto` or in another file.
+    /// `worker_processes`, unless it is in another file.
     workers: Option<u32>,
 }
 
@@ -58,11 +58,11 @@ pub(crate) fn translate(report: &Report<'_>, source: &Source, config: &mut Confi
         report.warn(block.line, message);
     }
     let mut streams = root.all("stream");
-    let workers = root.last("worker_processes").map_or("1", Node::value);
-    let workers = workers
-        .parse()
-        .ok()
-        .filter(|workers| *workers > 0 && !streams.is_empty());
+    let workers = match root.last("worker_processes").map_or("1", Node::value) {
+        "auto" => report.host.cpus(),
+        number => number.parse().ok(),
+    };
+    let workers = workers.filter(|workers| *workers > 0 && !streams.is_empty());
     // A file that is meant to be included by a `stream` block.
     if streams.is_empty()
         && root

@@ -150,12 +150,6 @@ impl<'a> Report<'a> {
         *first = line.min(*first);
     }
 
-    /// Warns about a choice of ciphers, curves or TLS versions.
-    pub(crate) fn warn_about_tls(&self, line: usize, name: &str) {
-        let message = "Guideway uses TLS 1.2 and 1.3 with its own AEAD ciphers";
-        self.warn(line, format!("`{name}` is not translated: {message}"));
-    }
-
     /// Warns that the nodes resolve hostnames with their own name servers.
     pub(crate) fn warn_about_resolvers(&self, line: usize, servers: &[&str]) {
         let with_port = |server: &&str| match server.trim_matches(['[', ']']).parse::<IpAddr>() {

@@ -36,6 +36,10 @@ impl Host for Files {
     fn variable(&self, _name: &str) -> Option<String> {
         None
     }
+
+    fn cpus(&self) -> Option<u32> {
+        Some(8)
+    }
 }
 
 fn import(bytes: &[u8], host: &dyn Host) -> Result<Import, SyntaxError> {

@@ -104,16 +104,30 @@ fn pools_follow_their_advertisements() {
 }
 
 #[test]
-fn nginx_server_that_refuses_tls_1_2_is_left_out() {
-    for (versions, left_out) in [("TLSv1.2 TLSv1.3", 0), ("TLSv1.3", 1)] {
+fn nginx_tls_choices_carry_over() {
+    for (directives, expected) in [
+        (
+            "ssl_protocols TLSv1.2 TLSv1.3; ssl_ciphers HIGH:!aNULL:!MD5;",
+            json!(null),
+        ),
+        (
+            "ssl_protocols TLSv1.3; ssl_ciphers RC4;",
+            json!({"minVersion": "TLSv1.3"}),
+        ),
+        (
+            "ssl_protocols TLSv1 TLSv1.2; ssl_ciphers EECDH+aRSA+AES256; ssl_ecdh_curve secp384r1;",
+            json!({"maxVersion": "TLSv1.2", "ciphers": ["ECDHE-RSA-AES256-GCM-SHA384"], "ecdhCurves": ["P-384"]}),
+        ),
+    ] {
         let text = format!(
-            "stream {{ server {{ listen 443 ssl; ssl_protocols {versions}; ssl_certificate /certs/split.crt; \
+            "stream {{ server {{ listen 443 ssl; {directives} ssl_certificate /certs/split.crt; \
              ssl_certificate_key /certs/split.crt.key; proxy_pass 10.0.0.1:80; }} }}"
         );
+        let import = import(Format::Nginx, text.as_bytes());
         assert_eq!(
-            import(Format::Nginx, text.as_bytes()).left_out.len(),
-            left_out,
-            "{versions}"
+            spec(&import, "ClientTrafficPolicy", "port-443-tls-443")["tls"],
+            expected,
+            "{directives}"
         );
     }
 }

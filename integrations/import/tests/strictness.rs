@@ -34,9 +34,12 @@ fn changes_of_behaviour_are_errors() {
         (Format::Haproxy, listen(&format!("retries 0\n{two}")), "`retries 0`"),
         (Format::Haproxy, listen(&format!("option nolinger\n{two}")), "`option nolinger`"),
         (Format::Haproxy, listen(&format!("timeout sever 1s\n{two}")), "`timeout sever`"),
-        (Format::Haproxy, listen(&format!("timeout client-fin 1s\n{two}")), "`timeout client-fin`"),
-        (Format::Haproxy, listen("timeout queue 7m\nserver a 10.0.0.1:1 maxconn 1"), "`timeout queue`"),
-        (Format::Nginx, nginx("listen 1; proxy_half_close off;"), "`proxy_half_close`"),
+        (Format::Haproxy, listen(&format!("bind :2 ssl crt /certs ciphers AES128-SHA\n{two}")), "none of the allowed ciphers"),
+        (Format::Haproxy, listen(&format!("bind :2 ssl crt /certs curves secp521r1\n{two}")), "none of the allowed curves"),
+        (Format::Haproxy, listen(&format!("bind :2 ssl crt /certs ssl-max-ver TLSv1.1\n{two}")), "none of the allowed TLS versions"),
+        (Format::Haproxy, listen("server a 10.0.0.1:1 ssl ca-file @system-ca verifyhost a force-tlsv13"), "toward servers"),
+        (Format::Haproxy, listen("server a 10.0.0.1:1 ssl ca-file @system-ca verifyhost a sni ssl_fc_sni"), "`sni str(a)`"),
+        (Format::Nginx, nginx("listen 1;").replace(":1;", ":1 max_conns=1;"), "each worker"),
         (Format::Nginx, nginx("listen 1; proxy_next_upstream_timeout 1s;"), "`proxy_next_upstream_timeout 1s`"),
         (Format::Haproxy, listen(&format!("source 10.0.0.9\n{two}")), "`source`"),
         (Format::Haproxy, listen(&format!("mode http\noption forwardfor\n{two}")), "needs HTTP"),
@@ -121,7 +124,10 @@ fn global_limits_resolvers_and_variables_carry_over() {
     let active = &backend["healthCheck"]["active"];
     assert_eq!([&active["connectTimeout"], &active["timeout"]], ["3s", "15s"]);
     let policy = spec(&import, "ClientTrafficPolicy", "db-tcp-5432");
-    assert_eq!(policy["connection"]["connectionLimit"]["value"], 2);
+    assert_eq!(
+        policy["connection"]["acceptLimits"],
+        json!([{"name": "db-global", "connections": 2}])
+    );
     assert!(
         messages(&import)
             .concat()
@@ -151,7 +157,7 @@ fn a_lone_server_is_retried_for_as_long_as_by_haproxy() {
 
 #[test]
 fn max_conns_counts_every_worker() {
-    for (workers, zone, limit, warnings) in [("4", "", 20, 0), ("4", "zone u 64k;", 5, 0), ("auto", "", 5, 1)] {
+    for (workers, zone, limit) in [("4", "", 20), ("4", "zone u 64k;", 5), ("auto", "", 40)] {
         let text = format!(
             "worker_processes {workers}; stream {{ upstream u {{ {zone} server 10.0.0.1:1 max_conns=5; }} \
              server {{ listen 1; proxy_pass u; }} }}"
@@ -159,10 +165,6 @@ fn max_conns_counts_every_worker() {
         let import = import_as(Format::Nginx, &text).expect("an import");
         let breaker = &spec(&import, "BackendTrafficPolicy", "u")["circuitBreaker"];
         assert_eq!(breaker["perEndpoint"]["maxConnections"], limit, "{text}");
-        let found = messages(&import)
-            .into_iter()
-            .filter(|message| message.contains("each worker"));
-        assert_eq!(found.count(), warnings, "{text}");
     }
 }
 

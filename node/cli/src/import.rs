@@ -230,4 +230,8 @@ impl Host for Machine<'_> {
     fn shares_loopback(&self) -> bool {
         self.shares_loopback
     }
+
+    fn cpus(&self) -> Option<u32> {
+        std::thread::available_parallelism().ok()?.get().try_into().ok()
+    }
 }

@@ -54,7 +54,7 @@ impl<'a> Backend<'a> {
         backend.balance(proxy)?;
         backend.stick(context, proxy)?;
         backend.use_server(context, proxy)?;
-        backend.limit(proxy)?;
+        backend.limit(context, proxy)?;
         let attempts = backend.retries(proxy)?;
         let policy = &mut backend.translated.policy;
         let timeout = Time::of(proxy, "timeout connect")?.map(|Time { line, ms }| {
@@ -63,6 +63,9 @@ impl<'a> Backend<'a> {
         });
         // Without one, HAProxy waits until the kernel gives up.
         policy["timeout"]["tcp"]["connectTimeout"] = json!(timeout.as_deref().unwrap_or("2m"));
+        if let Some(time) = Time::of(proxy, "timeout server-fin")? {
+            policy["timeout"]["tcp"]["endpointFinTimeout"] = json!(time.within(context, 1..=FOREVER_MS));
+        }
         if let Some(keepalive) = keepalive(context, proxy, "srvtcpka")? {
             policy["tcpKeepalive"] = keepalive;
         }
@@ -284,21 +287,18 @@ impl<'a> Backend<'a> {
         Ok(())
     }
 
-    fn limit(&mut self, proxy: &Proxy<'_>) -> Result<(), Problem> {
+    fn limit(&mut self, context: &Context<'_>, proxy: &Proxy<'_>) -> Result<(), Problem> {
         let limit = |server: &Server<'_>| Ok(server.options.number("maxconn")?.unwrap_or(0));
         let limits: Vec<u32> = self.servers.iter().map(limit).collect::<Result<_, Problem>>()?;
         if !self.translated.set_limits(&limits) {
             return Ok(());
         }
-        if let Some(queued) = shared_limit(&self.servers, "maxqueue")? {
-            self.translated.policy["circuitBreaker"]["maxPendingRequests"] = json!(queued);
-        }
-        let connect_ms = Time::of(proxy, "timeout connect")?.map(|time| time.ms);
-        if let Some(queue) = Time::of(proxy, "timeout queue")?.filter(|queue| Some(queue.ms) != connect_ms) {
-            let message =
-                "a queued connection waits for `timeout connect`; remove `timeout queue`, or make the two equal";
-            return Err(Problem::new(queue.line, message));
-        }
+        let queued = shared_limit(&self.servers, "maxqueue")?.unwrap_or(i32::MAX.unsigned_abs());
+        let timeout = Time::of(proxy, "timeout queue")?.or(Time::of(proxy, "timeout connect")?);
+        let breaker = &mut self.translated.policy["circuitBreaker"];
+        breaker["maxPendingRequests"] = json!(queued);
+        breaker["queueTimeout"] =
+            json!(timeout.map_or_else(|| units::duration(HOUR_MS), |time| time.within(context, 1..=HOUR_MS)));
         Ok(())
     }
 
@@ -323,8 +323,7 @@ impl<'a> Backend<'a> {
         let same = proxy.last("no option redispatch").filter(|_| !is_redispatched);
         match none.or(same.map(|found| (found.line, "`no option redispatch`"))) {
             Some((line, what)) if self.servers.len() > 1 => Err(Problem::unsupported(line, what)),
-            // The connect timeout also bounds the wait in a queue.
-            _ if is_lone && self.translated.policy["circuitBreaker"].is_null() => Ok(count + 1),
+            _ if is_lone => Ok(count + 1),
             _ => Ok(1),
         }
     }

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 
 use crate::haproxy::Context;
-use crate::haproxy::config::{Proxy, Statement, is_one_of};
+use crate::haproxy::config::Proxy;
 use crate::haproxy::options::{Options, Vocabulary};
 use crate::haproxy::tls::Termination;
 use crate::haproxy::units;
@@ -40,9 +40,6 @@ pub(crate) fn binds(context: &Context<'_>, proxy: &Proxy<'_>) -> Result<Vec<Bind
         let mut options = Options::default();
         options.extend(context, &OPTIONS, line, statement.args.get(1..).unwrap_or_default())?;
         let tls = Termination::of(context, &options)?;
-        if tls.is_some() {
-            check_versions(context, &statement)?;
-        }
         for text in statement.value().split(',') {
             let Some((host, ports)) = units::host_and_port(text) else {
                 let message =
@@ -71,22 +68,6 @@ pub(crate) fn binds(context: &Context<'_>, proxy: &Proxy<'_>) -> Result<Vec<Bind
         return Err(Problem::new(proxy.section.line, "it has no `bind` with a TCP address"));
     }
     Ok(binds)
-}
-
-/// Guideway serves TLS 1.2 and 1.3, so it would admit clients that a bind for TLS 1.3 alone refuses.
-fn check_versions(context: &Context<'_>, bind: &Statement<'_>) -> Result<(), Problem> {
-    let is_version =
-        |word: &&str| *word == "ssl-min-ver" || word.starts_with("force-tlsv") || word.starts_with("no-tlsv");
-    let defaults = context.global_statement("ssl-default-bind-options");
-    let Statement { line, args } = match &defaults {
-        Some(defaults) if !bind.args.iter().any(is_version) => defaults,
-        _ => bind,
-    };
-    let has_flag = args.iter().any(|word| is_one_of(word, "force-tlsv13 no-tlsv12"));
-    if has_flag || args.windows(2).any(|pair| pair == ["ssl-min-ver", "TLSv1.3"]) {
-        return Err(Problem::access(*line, "refusing TLS 1.2"));
-    }
-    Ok(())
 }
 
 fn add(binds: &mut Vec<Bind>, bind: Bind) -> Result<(), Problem> {

@@ -13,8 +13,8 @@ use crate::haproxy::condition::{Client, Matcher};
 use crate::haproxy::config::Proxy;
 use crate::haproxy::routing::{Router, Table};
 use crate::haproxy::rules::{Rules, admits};
-use crate::haproxy::units::{self, HOUR_MS, Time};
-use crate::haproxy::{Context, quorum, switch, untranslated};
+use crate::haproxy::units::{FOREVER_MS, HOUR_MS, Time};
+use crate::haproxy::{Context, accept_limits, quorum, switch, untranslated};
 use crate::report::{Problem, merge};
 use crate::service::{self, Listener, PLAINTEXT_HOSTNAME, Protocol, Service};
 
@@ -83,6 +83,7 @@ pub(crate) fn translate<'a>(
     if listeners.is_empty() {
         return Err(Problem::new(section.line, "no client reaches a server through it"));
     }
+    set_client_fin_timeout(context, proxy, &mut backends)?;
     imported.insert(section.line);
     imported.extend(lines);
     Ok(Service {
@@ -93,6 +94,19 @@ pub(crate) fn translate<'a>(
         listeners,
         backends,
     })
+}
+
+fn set_client_fin_timeout(
+    context: &Context<'_>,
+    proxy: &Proxy<'_>,
+    backends: &mut BTreeMap<String, service::Backend>,
+) -> Result<(), Problem> {
+    if let Some(time) = Time::of(proxy, "timeout client-fin")? {
+        for backend in backends.values_mut() {
+            backend.policy["timeout"]["tcp"]["clientFinTimeout"] = json!(time.within(context, 1..=FOREVER_MS));
+        }
+    }
+    Ok(())
 }
 
 fn router<'a>(context: &Context<'a>, proxy: &Proxy<'a>) -> Result<Router<'a>, Problem> {
@@ -206,22 +220,13 @@ fn policy(
     bind: &Bind,
     port: u16,
 ) -> Result<Value, Problem> {
-    let limit = |keyword: &str| -> Result<Option<u32>, Problem> {
-        let limit = proxy
-            .last(keyword)
-            .map(|found| units::number(found.line, found.value()));
-        Ok(limit.transpose()?.filter(|limit| *limit > 0))
-    };
     let mut policy = bind.tls.as_ref().map(|tls| tls.policy.clone()).unwrap_or_default();
     if !router.rules.limits.is_null() {
         merge(&mut policy["connection"], &router.rules.limits);
     }
-    let limits = [limit("maxconn")?, bind.max_connections, global_limit(context)?];
-    if let Some(connections) = limits.into_iter().flatten().min() {
-        policy["connection"]["connectionLimit"]["value"] = json!(connections);
-    }
-    if let Some(connections) = limit("rate-limit sessions")? {
-        policy["connection"]["rateLimit"]["listener"] = json!({ "connections": connections, "unit": "Second" });
+    let limits = accept_limits::of(context, proxy, bind, port)?;
+    if !limits.is_empty() {
+        policy["connection"]["acceptLimits"] = json!(limits);
     }
     if router.rules.drops_silently {
         policy["refusalAction"] = json!("Drop");
@@ -233,16 +238,6 @@ fn policy(
         policy["proxyProtocol"] = proxy_protocol(context, router, bind, port)?;
     }
     Ok(policy)
-}
-
-/// The process's `maxconn`, which also bounds each frontend.
-fn global_limit(context: &Context<'_>) -> Result<Option<u32>, Problem> {
-    let Some(global) = context.global_statement("maxconn") else {
-        return Ok(None);
-    };
-    let message = "the global `maxconn` becomes the limit of each listener on each node, and refuses further clients instead of queueing them";
-    context.warn(global.line, message);
-    Ok(Some(units::number(global.line, global.value())?).filter(|limit| *limit > 0))
 }
 
 /// The peers that HAProxy takes a header from are the trusted ones.

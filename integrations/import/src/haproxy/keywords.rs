@@ -50,10 +50,10 @@ const LISTS: [(&str, [&str; 4]); 4] = [
     (
         "timeout",
         [
-            "check client connect queue server tunnel",
+            "check client client-fin connect queue server server-fin tunnel",
             "http-keep-alive http-request tarpit",
             "",
-            "client-fin client-hs server-fin",
+            "client-hs",
         ],
     ),
     ("tcp-request", ["connection content inspect-delay session", "", "", ""]),

@@ -59,9 +59,7 @@ impl<'a> Options<'a> {
             } else {
                 return Err(Problem::unknown(line, &what));
             };
-            if is_tls {
-                context.warn_about_tls(line, name);
-            } else if is_dropped {
+            if is_dropped {
                 context.skip(line, name);
             } else {
                 self.0.push(Setting { line, name, value });

@@ -3,9 +3,19 @@
 use serde_json::{Value, json};
 
 use crate::haproxy::Context;
-use crate::haproxy::options::{Options, Setting};
+use crate::haproxy::options::{Options, Setting, Vocabulary};
+use crate::openssl::Choices;
 use crate::pem;
 use crate::report::Problem;
+
+/// What `ssl-default-bind-options` and `ssl-default-server-options` may have beside the versions.
+const DEFAULT_OPTIONS: Vocabulary = Vocabulary {
+    keyword: "default TLS",
+    flags: "",
+    values: "",
+    dropped_flags: "no-tls-tickets",
+    dropped_values: "",
+};
 
 /// The TLS options of a `bind` line.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -45,6 +55,10 @@ impl Termination {
         }
         if tls.certificate_refs.is_empty() {
             return Err(Problem::new(ssl.line, "`ssl` needs a certificate; add `crt FILE`"));
+        }
+        let fields = choices(context, "bind", ssl.line, options)?.for_clients(context)?;
+        if !fields.is_null() {
+            tls.policy["tls"] = fields;
         }
         if let Some(protocols) = options.value("alpn") {
             tls.policy["tls"]["alpnProtocols"] = json!(protocols.split(',').collect::<Vec<_>>());
@@ -96,11 +110,10 @@ impl Reencryption {
             return Err(Problem::new(line, message));
         };
         if sni.is_some() && fixed_sni.is_none() {
-            context.warn(
-                line,
-                format!("the server option `sni` is not translated: the SNI is always {hostname}"),
-            );
+            let message = format!("the SNI toward a server is fixed; set `sni str({hostname})`");
+            return Err(Problem::new(line, message));
         }
+        choices(context, "server", line, options)?.check_for_endpoints()?;
         let mut objects = Vec::new();
         let mut validation = json!({ "hostname": hostname.to_ascii_lowercase() });
         if file.value == "@system-ca" {
@@ -110,6 +123,48 @@ impl Reencryption {
         }
         Ok(Some(Reencryption { validation, objects }))
     }
+}
+
+/// The versions, ciphers and curves of a `bind` or `server` line, or else those of `global`.
+fn choices<'a, 'c: 'a>(
+    context: &Context<'c>,
+    side: &str,
+    line: usize,
+    options: &Options<'a>,
+) -> Result<Choices<'a>, Problem> {
+    let global = |name: &str| context.global_statement(&format!("ssl-default-{side}-{name}"));
+    if let Some(found) = global("sigalgs").or_else(|| global("client-sigalgs")) {
+        return Err(Problem::access(found.line, "a choice of signature algorithms"));
+    }
+    let mut all = Options::default();
+    if let Some(defaults) = global("options") {
+        all.extend(context, &DEFAULT_OPTIONS, defaults.line, &defaults.args)?;
+    }
+    all.0.extend(&options.0);
+    // The names of the versions sort by age.
+    let bound = |name: &str| {
+        all.get(&format!("{name} force-tlsv12 force-tlsv13"))
+            .map(|setting| match setting.name {
+                "force-tlsv12" => "TLSv1.2",
+                "force-tlsv13" => "TLSv1.3",
+                _ => setting.value,
+            })
+    };
+    let (min, max) = (bound("ssl-min-ver"), bound("ssl-max-ver"));
+    // HAProxy ignores the `no-` flags beside a bound.
+    let has = |version: &str, flag: &str| match (min, max) {
+        (None, None) => all.get(flag).is_none(),
+        _ => min.is_none_or(|min| min <= version) && max.is_none_or(|max| version <= max),
+    };
+    let list = |name: &str| options.value(name).or(global(name).map(|found| found.value()));
+    Ok(Choices {
+        line,
+        has_tls_12: has("TLSv1.2", "no-tlsv12"),
+        has_tls_13: has("TLSv1.3", "no-tlsv13"),
+        ciphers: list("ciphers"),
+        suites: list("ciphersuites"),
+        curves: list("curves").or(options.value("ecdhe")),
+    })
 }
 
 /// A path below `crt-base` or `ca-base`.

@@ -59,7 +59,7 @@ pub(crate) fn check_other_sections(config: &Config) -> Result<(), Problem> {
 }
 
 /// Reports each unread directive, and each section that is not imported. Both sets hold the first lines of sections.
-pub(crate) fn report(context: &Context<'_>, (imported, failed): (&BTreeSet<usize>, &BTreeSet<usize>), uses_tls: bool) {
+pub(crate) fn report(context: &Context<'_>, (imported, failed): (&BTreeSet<usize>, &BTreeSet<usize>)) {
     for section in context
         .config
         .sections
@@ -75,7 +75,7 @@ pub(crate) fn report(context: &Context<'_>, (imported, failed): (&BTreeSet<usize
             let what = format!("`{}`", keywords::name(unknown));
             context.leave_out(&section.to_string(), &Problem::unknown(unknown.line, &what));
         } else if imported.contains(&section.line) || is_one_of(&section.kind, "global defaults") {
-            report_directives(context, section, uses_tls);
+            report_directives(context, section);
         } else if section.kind == "log-forward" {
             let problem = Problem::new(
                 section.line,
@@ -92,7 +92,7 @@ pub(crate) fn report(context: &Context<'_>, (imported, failed): (&BTreeSet<usize
     }
 }
 
-fn report_directives(context: &Context<'_>, section: &Section, uses_tls: bool) {
+fn report_directives(context: &Context<'_>, section: &Section) {
     for directive in section.directives.iter().filter(|directive| !directive.is_read.get()) {
         let (line, name) = (directive.line, keywords::name(directive));
         let is_for_left_out =
@@ -100,7 +100,6 @@ fn report_directives(context: &Context<'_>, section: &Section, uses_tls: bool) {
         match name.as_str() {
             "setenv" | "presetenv" => {}
             _ if is_for_left_out => {}
-            _ if uses_tls && name.starts_with("ssl-default-") => context.warn_about_tls(line, &name),
             _ => context.skip(line, &name),
         }
     }

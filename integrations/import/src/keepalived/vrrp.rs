@@ -27,8 +27,10 @@ pub(super) fn translate(report: &Report<'_>, instance: &Node, config: &mut Confi
             _ if name.starts_with("notify") || name == "smtp_alert" => {
                 "nothing is run or sent when an address moves; watch AddressMoved Events"
             }
+            // They choose among the old machines, each of which serves the address alike.
             _ if is_one_of(name, "priority preempt preempt_delay") => {
-                "an address stays with its owner until that fails"
+                report.skip(directive.line, name);
+                continue;
             }
             _ => continue,
         };

@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::Scope;
+use crate::openssl::Choices;
 use crate::pem;
 use crate::report::Problem;
 use crate::service::{Backend, Listener, Protocol};
@@ -17,15 +18,10 @@ pub(super) fn terminate(scope: &Scope<'_>, line: usize, listener: &mut Listener)
             "`ssl` needs `ssl_certificate` and `ssl_certificate_key` in pairs",
         ));
     }
-    if let Some(versions) = scope.last("ssl_protocols")
-        && !versions.args().contains(&"TLSv1.2")
-    {
-        return Err(Problem::access(versions.line, "refusing TLS 1.2"));
+    let fields = choices(scope, "ssl", line).for_clients(scope.report)?;
+    if !fields.is_null() {
+        listener.policy["tls"] = fields;
     }
-    warn_about_choices(
-        scope,
-        "ssl_ciphers ssl_ecdh_curve ssl_prefer_server_ciphers ssl_protocols ssl_verify_depth",
-    );
     let mut references = Vec::new();
     for (certificate, key) in certificates.into_iter().zip(keys) {
         let name = pem::secret(
@@ -49,6 +45,7 @@ pub(super) fn terminate(scope: &Scope<'_>, line: usize, listener: &mut Listener)
     let ("on" | "optional", Some(authority)) = (verify.value(), scope.last("ssl_client_certificate")) else {
         return Err(Problem::access(verify.line, "this `ssl_verify_client`"));
     };
+    check_depth(scope, "ssl_verify_depth")?;
     let mut reference =
         |file: &Node, key: &str| pem::config_map(scope.report, file.line, file.value(), key, &mut listener.objects);
     let mut client =
@@ -75,7 +72,8 @@ pub(super) fn reencrypt(scope: &Scope<'_>, target: &str, backend: &mut Backend) 
             "Guideway always verifies a TLS endpoint; set `proxy_ssl_verify on` and `proxy_ssl_trusted_certificate`";
         return Err(Problem::new(ssl.line, message));
     };
-    warn_about_choices(scope, "proxy_ssl_ciphers proxy_ssl_protocols proxy_ssl_verify_depth");
+    choices(scope, "proxy_ssl", ssl.line).check_for_endpoints()?;
+    check_depth(scope, "proxy_ssl_verify_depth")?;
     let hostname = scope
         .last("proxy_ssl_name")
         .map_or(target.split(':').next().unwrap_or(target), Node::value);
@@ -90,16 +88,23 @@ pub(super) fn reencrypt(scope: &Scope<'_>, target: &str, backend: &mut Backend) 
     Ok(())
 }
 
-fn warn_about_choices(scope: &Scope<'_>, names: &str) {
-    for directive in names.split(' ').filter_map(|name| scope.last(name)) {
-        let (line, name) = (directive.line, directive.name());
-        if name.ends_with("depth") {
-            scope.report.warn(
-                line,
-                format!("`{name}` is not translated: a valid chain of any length is accepted"),
-            );
-        } else {
-            scope.report.warn_about_tls(line, name);
-        }
+/// The versions, ciphers and curves of the directives with this prefix.
+fn choices<'a>(scope: &Scope<'a>, prefix: &str, line: usize) -> Choices<'a> {
+    let find = |name: &str| scope.last(&format!("{prefix}_{name}"));
+    let has = |version: &str| find("protocols").is_none_or(|found| found.args().contains(&version));
+    Choices {
+        line,
+        has_tls_12: has("TLSv1.2"),
+        has_tls_13: has("TLSv1.3"),
+        ciphers: find("ciphers").map(Node::value),
+        suites: None,
+        curves: find("ecdh_curve").map(Node::value),
     }
+}
+
+fn check_depth(scope: &Scope<'_>, name: &str) -> Result<(), Problem> {
+    scope.last(name).map_or(Ok(()), |found| {
+        let message = format!("Guideway accepts a valid chain of any length; remove `{name}`");
+        Err(Problem::new(found.line, message))
+    })
 }

@@ -27,7 +27,7 @@ pub(super) fn backend(scope: &Scope<'_>, line: usize, target: &str, is_udp: bool
                 "resolver_timeout",
             )?;
             backend.line = upstream.line;
-            servers(upstream, limit_factor(scope, upstream), &mut backend)?;
+            servers(upstream, limit_factor(scope, upstream)?, &mut backend)?;
             balance(upstream, &mut backend)?;
         }
         None => backend.endpoints.push(endpoint(line, target)?),
@@ -41,6 +41,11 @@ pub(super) fn backend(scope: &Scope<'_>, line: usize, target: &str, is_udp: bool
     }
     backend.policy["timeout"]["tcp"] =
         json!({ "connectTimeout": scope.duration("proxy_connect_timeout", "60s", HOUR_MS)?, "idleTimeout": idle });
+    if !scope.is_on("proxy_half_close") {
+        for field in ["clientFinTimeout", "endpointFinTimeout"] {
+            backend.policy["timeout"]["tcp"][field] = json!("0s");
+        }
+    }
     if scope.is_on("proxy_protocol") {
         backend.policy["proxyProtocol"]["version"] = json!("V1");
     }
@@ -56,7 +61,6 @@ fn check_untranslated(scope: &Scope<'_>, target: &str, backend: &Backend) -> Res
     for (name, neutral) in [
         ("proxy_bind", "off"),
         ("proxy_download_rate", "0"),
-        ("proxy_half_close", "on"),
         ("proxy_upload_rate", "0"),
     ] {
         if let Some(found) = scope.last(name).filter(|found| found.value() != neutral) {
@@ -115,18 +119,14 @@ fn endpoint(line: usize, address: &str) -> Result<Endpoint, Problem> {
 }
 
 /// Without a `zone`, each worker has a `max_conns` of its own.
-fn limit_factor(scope: &Scope<'_>, upstream: &Node) -> u32 {
+fn limit_factor(scope: &Scope<'_>, upstream: &Node) -> Result<u32, Problem> {
     let is_limited = |server: &&Node| server.args().iter().any(|word| word.starts_with("max_conns="));
     let limited = upstream.all("server").into_iter().find(is_limited);
     let Some(server) = limited.filter(|_| upstream.last("zone").is_none()) else {
-        return 1;
+        return Ok(1);
     };
-    scope.workers.unwrap_or_else(|| {
-        let message = "without a `zone`, nginx applies `max_conns` to each worker, and the import applies it to each node; \
-                       set `worker_processes` to a number";
-        scope.report.warn(server.line, message);
-        1
-    })
+    let message = "without a `zone`, nginx applies `max_conns` to each worker; import the file that has `worker_processes`, or add a `zone`";
+    scope.workers.ok_or_else(|| Problem::new(server.line, message))
 }
 
 fn servers(upstream: &Node, limit_factor: u32, backend: &mut Backend) -> Result<(), Problem> {

@@ -82,9 +82,9 @@ fn limits_are_translated() {
     assert_eq!(
         found["connection"],
         json!({
-            "connectionLimit": {"value": 100, "perClient": 4},
+            "connectionLimit": {"perClient": 4},
+            "acceptLimits": [{"name": "db", "connections": 100, "connectionsPerSecond": 50}],
             "rateLimit": {
-                "listener": {"connections": 50, "unit": "Second"},
                 "client": {"connections": 200, "unit": "Minute", "burst": 10},
             },
         })
@@ -112,8 +112,6 @@ fn untranslatable_access_rule_omits_service() {
         "bind :2 interface eth1",
         "bind :2 ssl crt /certs strict-sni",
         "bind :2 ssl crt /certs verify required",
-        "bind :2 ssl crt /certs ssl-min-ver TLSv1.3",
-        "bind :2 ssl crt /certs force-tlsv13",
         "server b 10.0.0.2:1 ssl verify none",
         "use_backend other if { src 10.0.0.0/8 }",
     ] {

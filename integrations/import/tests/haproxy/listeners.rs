@@ -86,7 +86,16 @@ fn certificates_become_secrets_and_a_missing_ca_omits_service() {
         "global\nssl-default-bind-options ssl-min-ver TLSv1.3\nlisten db\nbind :1 ssl crt /certs\nserver a 10.0.0.1:1\n\
          listen older\nbind :2 ssl crt /certs ssl-min-ver TLSv1.2\nserver a 10.0.0.1:1\n",
     );
-    assert_eq!(strict.left_out, ["listen db"]);
+    assert_eq!(
+        spec(&strict, "ClientTrafficPolicy", "db-tls-1")["tls"],
+        json!({"minVersion": "TLSv1.3"})
+    );
+    assert!(
+        !strict
+            .objects
+            .iter()
+            .any(|object| object["metadata"]["name"] == "older-tls-2")
+    );
 }
 
 #[test]

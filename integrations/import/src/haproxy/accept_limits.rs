@@ -1,0 +1,56 @@
+//! The limits at which HAProxy stops accepting: those of a bind, of a frontend and of the process.
+
+use serde_json::{Value, json};
+
+use crate::haproxy::bind::Bind;
+use crate::haproxy::config::{Proxy, Statement};
+use crate::haproxy::{Context, units};
+use crate::report::Problem;
+
+/// `connection.acceptLimits` of the listener on one port of a bind.
+pub(super) fn of(context: &Context<'_>, proxy: &Proxy<'_>, bind: &Bind, port: u16) -> Result<Vec<Value>, Problem> {
+    let section = proxy.section;
+    let (connections, rate) = (
+        positive(proxy.last("maxconn"))?,
+        positive(proxy.last("rate-limit sessions"))?,
+    );
+    let mut limits = Vec::new();
+    let mut add = |owner: &str, wish: &str, connections: Option<u32>, rate: Option<u32>| {
+        if connections.or(rate).is_some() {
+            let mut limit = json!({ "name": context.name("limit", owner, wish) });
+            for (field, value) in [("connections", connections), ("connectionsPerSecond", rate)] {
+                if let Some(value) = value {
+                    limit[field] = json!(value);
+                }
+            }
+            limits.push(limit);
+        }
+    };
+    let of_bind = format!("{} {:?} {port}", bind.line, bind.address);
+    add(
+        &of_bind,
+        &format!("{}-{port}", section.name),
+        bind.max_connections,
+        None,
+    );
+    add(&section.line.to_string(), &section.name, connections, rate);
+    // HAProxy keeps the first.
+    let global = context
+        .config
+        .named("global", "")
+        .iter()
+        .flat_map(|global| global.all("maxconn"))
+        .next();
+    if let Some(global) = positive(global)? {
+        // Named after the first service, so that another file's limit has another name.
+        let first = context.first_service.get_or_init(|| section.name.clone());
+        add("global", &format!("{first}-global"), Some(global), None);
+    }
+    Ok(limits)
+}
+
+/// A limit of 0 is none.
+fn positive(statement: Option<Statement<'_>>) -> Result<Option<u32>, Problem> {
+    let limit = statement.map(|found| units::number(found.line, found.value()));
+    Ok(limit.transpose()?.filter(|limit| *limit > 0))
+}
