@@ -48,7 +48,7 @@ test-ansible: ## As root: lint the Ansible role, and run it against containers w
 test-keycloak: ## Single sign-on against Keycloak, which Maven downloads; needs Java 17 (docs/tasks/sso.md)
 	@scripts/test-keycloak.sh
 
-soak: ## The long versions of the tests
+soak: ## As root: the long versions of the tests; takes STEPS (scripts/soak.sh) and GUIDEWAY_SOAK_ROUNDS
 	@scripts/soak.sh
 
 chaos: ## As root: inject faults into a real cluster; takes SEED, MINUTES, SCENARIO and more (docs/development/correctness.md)

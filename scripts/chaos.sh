@@ -16,13 +16,11 @@ case ${SCENARIO:-}:${for_cluster:+cluster}:${for_hosts:+hosts} in
 esac
 
 scripts/prerequisites.sh >&2
-build=(--package guideway-node --package guideway-chaos-tests --package guideway-mutant --bins --locked)
-folder=debug
 if [[ -n ${LOAD:-} ]]; then
-  build+=(--release)
-  folder=release
+  folder=release build=(--release --package guideway-node --package guideway-chaos-tests --package guideway-mutant --bins --locked)
 else
-  build+=(--profile test)
+  # With an example, the features are those of `make test`, so that the two share one build.
+  folder=debug build=(--profile test --workspace --bins --example schemas --locked)
 fi
 cargo build "${build[@]}" >&2
 seed=${SEED:-$((RANDOM * 32768 + RANDOM))} binaries=${CARGO_TARGET_DIR:-target}/$folder

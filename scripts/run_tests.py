@@ -116,7 +116,8 @@ def long_tests(known: list[Test]) -> set[str]:
 class Runner:
     """Runs tests from several threads, and ends their processes when it is interrupted."""
 
-    def __init__(self) -> None:
+    def __init__(self, timeout: int) -> None:
+        self.timeout = timeout
         self.lock = threading.Lock()
         self.running: set[int] = set()
         self.results: list[Result] = []
@@ -124,7 +125,7 @@ class Runner:
 
     def run(self, test: Test, nice: int) -> None:
         """Runs one test and records its result."""
-        timeout = LOW_PRIORITY_TIMEOUT_SECONDS if nice else TIMEOUT_SECONDS
+        timeout = max(LOW_PRIORITY_TIMEOUT_SECONDS, self.timeout) if nice else self.timeout
         command = ["nice", "-n", str(nice), "timeout", "--kill-after=20", str(timeout), test.executable]
         command += ["--exact", test.name] if test.name else []
         environment = os.environ | {"CARGO_MANIFEST_DIR": str(test.crate)}
@@ -160,9 +161,9 @@ class Runner:
             os.kill(pid, signal.SIGTERM)
 
 
-def run_all(tests: list[Test], jobs: int) -> list[Result]:
+def run_all(tests: list[Test], jobs: int, timeout: int) -> list[Result]:
     """Runs the tests that need an idle machine one by one, then the rest: scenarios and real clusters first."""
-    runner = Runner()
+    runner = Runner(timeout)
     signal.signal(signal.SIGINT, runner.stop)
     signal.signal(signal.SIGTERM, runner.stop)
     with ThreadPoolExecutor(jobs) as waiting, ThreadPoolExecutor(CORES) as computing:
@@ -199,6 +200,7 @@ def main() -> int:
     parser.add_argument("--length", choices=["short", "long"], help="without, or only, the tests in long-tests.txt")
     # With more, the idle nodes of clusters that wait for a core take most of the CPU time.
     parser.add_argument("--jobs", type=int, default=2 * CORES, help="waiting tests at a time: 2 per core")
+    parser.add_argument("--timeout", type=int, default=TIMEOUT_SECONDS, metavar="SECONDS", help="for each test")
     parser.add_argument("--times", type=Path, metavar="FILE", help="write the wall and CPU seconds of every test")
     arguments = parser.parse_args()
     if arguments.list:
@@ -214,7 +216,7 @@ def main() -> int:
     if arguments.length:
         long = long_tests(known)
         tests = [test for test in tests if (test.name in long) == (arguments.length == "long")]
-    results = run_all(tests, arguments.jobs)
+    results = run_all(tests, arguments.jobs, arguments.timeout)
     if arguments.times:
         slowest = sorted(results, key=lambda result: -result.seconds)
         arguments.times.write_text("".join(f"{r.seconds:.1f}\t{r.cpu_seconds:.1f}\t{r.test}\n" for r in slowest))
