@@ -245,7 +245,13 @@ impl MixedCluster {
                 );
             }
         }
-        let pins = (NODES.len() * self.placement.len()) as f64;
+        // 0.2.0 pins only the proxy's clients; it keeps those of the kernel in the flow table.
+        let routes = if self.site.sample(&[node], CLUSTER_LEVEL, &[]) < 8.0 {
+            1
+        } else {
+            self.affinity_routes.len()
+        };
+        let pins = (NODES.len() * routes * AFFINITY_CLIENTS.len()) as f64;
         self.site.wait_sample(&NODES, "guideway_node_pins", &[], pins);
     }
 
