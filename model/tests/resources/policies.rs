@@ -5,13 +5,13 @@ mod invalid;
 use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_model::Kind;
 use guideway_model::object::Object;
 use guideway_model::plan::{
     Affinity, AffinityKind, Amplification, BackendSettings, ClientPrefix, ClientSettings, ClusterGuard, DatagramBounds,
     GuardSettings, Keepalive, LimitScope, ProxyIn, ProxyOut, ProxyVersion, Rate, Refusal, Replication, UdpSettings,
 };
 use guideway_model::resource::ForwardingMode;
+use guideway_model::{Command, Kind, State};
 
 use crate::{accept, decode, object, reject};
 
@@ -205,6 +205,43 @@ fn backend_policy_fields_reach_data_plane() {
     };
     let settings = limited.spec.settings();
     assert_eq!((settings.max_connections, settings.max_waiting), (Some(1), 1024));
+}
+
+#[test]
+fn connection_settings_need_level_9() {
+    let limit = "perEndpoint: {maxConnections: 1}";
+    for (kind, body) in [
+        (
+            Kind::ClientTrafficPolicy,
+            client("connection: {acceptLimits: [{name: db, connections: 1}]}"),
+        ),
+        (Kind::ClientTrafficPolicy, client("tls: {minVersion: TLSv1.2}")),
+        (Kind::ClientTrafficPolicy, client("tls: {maxVersion: TLSv1.2}")),
+        (
+            Kind::ClientTrafficPolicy,
+            client("tls: {ciphers: [TLS_AES_128_GCM_SHA256]}"),
+        ),
+        (Kind::ClientTrafficPolicy, client("tls: {ecdhCurves: [X25519]}")),
+        (
+            Kind::BackendTrafficPolicy,
+            backend("timeout: {tcp: {clientFinTimeout: 0s}}"),
+        ),
+        (
+            Kind::BackendTrafficPolicy,
+            backend("timeout: {tcp: {endpointFinTimeout: 0s}}"),
+        ),
+        (
+            Kind::BackendTrafficPolicy,
+            backend(&format!("circuitBreaker: {{{limit}, queueTimeout: 1s}}")),
+        ),
+    ] {
+        let (object, uid) = (accept(kind, &body), guideway_model::meta::Uid("policy".to_owned()));
+        let refusal = State::default().check_level(&Command::Create { object, uid });
+        assert!(
+            matches!(refusal, Err(guideway_model::Refusal::LevelTooLow { needed: 9, .. })),
+            "{body}: {refusal:?}"
+        );
+    }
 }
 
 #[test]
