@@ -135,9 +135,11 @@ impl Consensus {
                 components.handler.clone(),
                 context.shutdown.subscribe(),
             );
+            let reachable = context.clone();
             tasks.spawn("transport", async move {
                 let may_serve = serving.wait_for(|serving| *serving).await.is_ok();
                 if may_serve {
+                    reachable.contact.start();
                     server.await;
                 }
             });

@@ -42,7 +42,7 @@ pub(crate) struct ContactTimes(Mutex<Times>);
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Times {
-    /// `None` until the store is open, and while an upgrade has it.
+    /// `None` until a leader can reach this process, and while an upgrade has the store.
     started: Option<Instant>,
     /// The last append or heartbeat that matched this node's log.
     appended: Option<Instant>,
@@ -51,8 +51,12 @@ struct Times {
 }
 
 impl ContactTimes {
+    /// Begins the wait for a leader. The new process of an upgrade hears none before it accepts peers, so that time does not count.
     pub(crate) fn start(&self) {
-        self.times().started = Some(Instant::now());
+        *self.times() = Times {
+            started: Some(Instant::now()),
+            ..Times::default()
+        };
     }
 
     /// An upgrade must move no address, however long it takes.

@@ -130,7 +130,6 @@ pub(crate) async fn adapt(context: Arc<Context>) {
     let (mut pings, mut in_flight) = (FuturesUnordered::new(), BTreeSet::new());
     let mut request = ScaleRequest::new(1);
     let mut warnings = Warnings::default();
-    context.contact.start();
     loop {
         tokio::select! {
             _ = stopping.wait_for(|stopping| *stopping) => return,

@@ -20,6 +20,7 @@ use guideway_model::resource::Namespace;
 use guideway_model::state::Applied;
 use guideway_model::{Kind, NodeId, State};
 use tempfile::TempDir;
+use tokio::sync::watch;
 use tracing_subscriber::EnvFilter;
 
 /// Far longer than anything here takes on a busy machine.
@@ -31,6 +32,8 @@ pub(crate) struct Member {
     pub(crate) facts: NodeInfo,
     pub(crate) data_dir: PathBuf,
     pub(crate) tuning: Tuning,
+    /// Whether it accepts peers. The new process of an upgrade does not before it has taken over.
+    pub(crate) serving: watch::Sender<bool>,
     running: Option<Consensus>,
 }
 
@@ -70,7 +73,7 @@ impl Member {
             entries: guideway_consensus::as_written(),
             tuning: self.tuning.clone(),
         };
-        self.running = Some(Consensus::start(config).await?);
+        self.running = Some(Consensus::start_with(config, None, self.serving.subscribe()).await?);
         Ok(())
     }
 
@@ -181,6 +184,7 @@ impl Cluster {
             facts,
             data_dir,
             tuning,
+            serving: watch::Sender::new(true),
             running: None,
         }
     }

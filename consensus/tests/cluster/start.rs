@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 
-use guideway_consensus::{Config, Consensus, InitError, Names, StartError, Tuning};
+use guideway_consensus::{Config, Consensus, InitError, LeaderContact, Names, StartError, Tuning};
 use guideway_model::command::Command;
 use guideway_model::node::{Incarnation, NodeStats};
 use guideway_model::{NodeId, Refusal, State};
 
-use crate::fixture::{Cluster, facts, founding, init};
+use crate::fixture::{Cluster, eventually, facts, founding, init};
 
 fn config(data_dir: &std::path::Path, peer_listen: SocketAddr) -> Config {
     Config {
@@ -136,4 +136,28 @@ async fn invalid_timeouts_are_rejected() {
     config.tuning.heartbeat_interval = std::time::Duration::from_secs(1);
     let error = refused(config).await;
     assert!(matches!(error, StartError::Tuning { .. }), "{error}");
+}
+
+/// Otherwise a slow upgrade would end with the node giving up its floating addresses.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_leader_is_not_lost_before_peers_are_accepted() {
+    let (mut upgraded, mut control) = tokio::join!(
+        Cluster::start(2, Tuning::default()),
+        Cluster::start(2, Tuning::default())
+    );
+    upgraded.members[0].serving.send_replace(false);
+    for cluster in [&mut upgraded, &mut control] {
+        cluster.members.iter_mut().for_each(|member| member.crash());
+        cluster.members[0].start().await;
+    }
+    let is_lost = |cluster: &Cluster| {
+        std::future::ready(matches!(
+            cluster.members[0].node().leader_contact(),
+            LeaderContact::Lost(_)
+        ))
+    };
+    eventually("the node that started later has lost the leader", || is_lost(&control)).await;
+    assert_eq!(upgraded.members[0].node().leader_contact(), LeaderContact::Awaited);
+    upgraded.members[0].serving.send_replace(true);
+    eventually("the leader is lost", || is_lost(&upgraded)).await;
 }

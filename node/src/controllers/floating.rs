@@ -86,6 +86,7 @@ impl Floating {
             port: failover.port,
             interval: failover.heartbeat_interval,
         };
+        let is_upgrade = inherited.is_some();
         let (publisher, view) = watch::channel(inherited.as_ref().map(Handover::view).unwrap_or_default());
         let announcer = Arc::new(Announcer::start_with(config, inherited, move |view| {
             drop(publisher.send_replace(view))
@@ -122,7 +123,7 @@ impl Floating {
         ));
         tasks.spawn(until(
             stop,
-            settings::follow(sources, Arc::clone(&announcer), stopping.subscribe()),
+            settings::follow(sources, Arc::clone(&announcer), is_upgrade, stopping.subscribe()),
         ));
         Ok(Floating {
             announcer,

@@ -31,6 +31,10 @@ const PENDING: Duration = Duration::from_millis(20);
 /// A node that has not caught up waits while log entries arrive. After this long without one it has no leader, and serves its last plan.
 const NO_LEADER: Duration = Duration::from_secs(2);
 
+/// For this long after an in-place upgrade, the lack of a leader moves no address. The peers have to connect again, while two processes
+/// compete for the CPU.
+const RECONNECT_GRACE: Duration = Duration::from_secs(15);
+
 /// The inputs of the settings.
 pub(crate) struct Sources {
     pub(crate) consensus: Consensus,
@@ -57,7 +61,13 @@ enum Listeners {
 }
 
 /// Runs until the announcer or consensus has ended.
-pub(super) async fn follow(sources: Sources, announcer: Arc<Announcer>, mut stopping: watch::Receiver<bool>) {
+pub(super) async fn follow(
+    sources: Sources,
+    announcer: Arc<Announcer>,
+    is_upgrade: bool,
+    mut stopping: watch::Receiver<bool>,
+) {
+    let began = Instant::now();
     let mut states = sources.consensus.watch();
     let mut listeners: BTreeMap<IpAddr, Listeners> = BTreeMap::new();
     let (mut addresses, mut hooks) = (Arc::default(), Arc::default());
@@ -95,6 +105,7 @@ pub(super) async fn follow(sources: Sources, announcer: Arc<Announcer>, mut stop
         announcer.set_has_leader(match sources.consensus.leader_contact() {
             LeaderContact::Awaited => None,
             LeaderContact::Current => Some(true),
+            LeaderContact::Lost(_) if is_upgrade && began.elapsed() < RECONNECT_GRACE => None,
             LeaderContact::Lost(_) => Some(false),
         });
         sources.readiness.cut_off(announcer.peers().is_cut_off);
