@@ -6,8 +6,8 @@ cd "$(dirname "$0")/.."
 
 all_steps=(long store readers simulation turmoil clusters scenarios hosts packages ansible pins load dashboard install rounds)
 
-# Among them are openraft's invariants, and the standard library's checks of unsafe code.
-export CARGO_PROFILE_TEST_DEBUG_ASSERTIONS=true
+# Among them are openraft's invariants, and the standard library's checks of unsafe code. With false, the build of `make test` is used.
+export CARGO_PROFILE_TEST_DEBUG_ASSERTIONS=${CARGO_PROFILE_TEST_DEBUG_ASSERTIONS:-true}
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 
 # long_form REGEX [ARGUMENTS...]: all steps share the build of the whole workspace, since a part of it would get other features.
