@@ -17,6 +17,7 @@ use guideway_model::Incarnation;
 use guideway_model::meta::Uid;
 use guideway_model::node::Role;
 use guideway_model::session::LocalSessionId;
+use guideway_model::state::Applied;
 use guideway_system::text::duration;
 use tokio::sync::watch;
 
@@ -28,6 +29,8 @@ use crate::telemetry::readiness::Readiness;
 
 /// Maximum pause between checks, because leadership may have changed.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause between checks while the plan is behind a deadline.
+const PLAN_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) struct DrainTask {
     pub(crate) consensus: Consensus,
@@ -74,12 +77,20 @@ impl DrainTask {
     async fn close_sessions(&self) {
         let mut applied = self.consensus.watch();
         let mut in_flight: BTreeMap<Uid, Closing> = BTreeMap::new();
+        // The log index at which each deadline was seen to have passed.
+        let mut passed: BTreeMap<Uid, u64> = BTreeMap::new();
         loop {
-            let state = applied.borrow_and_update().state.clone();
+            let Applied { index, state, .. } = applied.borrow_and_update().clone();
             let works = work::works(&state, self.consensus.node_id());
+            passed.retain(|uid, _| works.iter().any(|work| work.uid == *uid));
             in_flight.retain(|uid, _| works.iter().any(|work| work.uid == *uid));
             let mut wake = Instant::now() + POLL_INTERVAL;
             for work in &works {
+                // Under an older plan, the next datagram of a closed flow would follow its pin back to the endpoint.
+                if self.data_path.planned() < *passed.entry(work.uid.clone()).or_insert(index) {
+                    wake = wake.min(Instant::now() + PLAN_INTERVAL);
+                    continue;
+                }
                 let closing = in_flight.entry(work.uid.clone());
                 let closing = closing.or_insert_with(|| self.begin(work));
                 wake = wake.min(self.step(closing, work).await);
