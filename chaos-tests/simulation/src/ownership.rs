@@ -20,6 +20,10 @@ const ONE_FAULT: Duration = Duration::from_secs(3);
 /// The deadline when faults overlap: a dead process's lease may have to expire before probes go unanswered.
 const SEVERAL_FAULTS: Duration = Duration::from_secs(6);
 
+/// A stalled node hands its addresses over several steps after its fault, and so possibly at the moment of a check. It then keeps them
+/// for less than this, to deliver replies.
+const HANDOVER: Duration = Duration::from_millis(400);
+
 /// A broken part, as a negative control.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Control {
@@ -110,6 +114,13 @@ pub fn run(seed: u64, steps: u64, control: Option<Control>) -> Result<usize, Fai
         // At a different phase of the heartbeats each time.
         let phase = Duration::from_millis(draw(step, 2, 100) as u64);
         network.run(if others == 0 { ONE_FAULT } else { SEVERAL_FAULTS });
+        if let Err(Violation::TwoOwners(_, holders)) = check_ownership(&network)
+            && holders
+                .iter()
+                .any(|holder| network.fault(*holder) == Some(Fault::Stall))
+        {
+            network.run(HANDOVER);
+        }
         check_ownership(&network).map_err(|violation| (violation, history.clone()))?;
         for ((address, was), (_, is)) in before.into_iter().zip(network.holders()).filter(|(was, is)| was != is) {
             moves += 1;

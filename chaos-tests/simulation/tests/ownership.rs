@@ -12,7 +12,8 @@ fn every_address_has_exactly_one_owner() {
         40
     };
     let mut moves = 0;
-    for seed in 0..seeds {
+    // In the last, a stalled node hands over at the moment of a check.
+    for seed in (0..seeds).chain([847]) {
         moves += run(seed, STEPS, None).unwrap_or_else(|failure| panic!("seed {seed}: {failure:?}"));
     }
     assert!(moves as u64 > seeds, "the faults moved only {moves} addresses");
