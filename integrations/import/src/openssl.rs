@@ -24,7 +24,7 @@ const CURVES: [(&str, &str); 4] = [
 ];
 const REMEDY: &str = "allow TLS 1.2 or later with ECDHE, AES-GCM and X25519 or P-256";
 
-/// What a configuration allows. A list is `None` where it has OpenSSL's default.
+/// The allowed TLS versions, ciphers and curves. A list is `None` where it has OpenSSL's default.
 pub(crate) struct Choices<'a> {
     pub(crate) line: usize,
     pub(crate) has_tls_12: bool,

@@ -48,7 +48,7 @@ pub struct ClientSettings {
     pub gateway_clients: Option<Arc<ClientTrust>>,
     /// Application protocols that a listener offers where it terminates TLS, the preferred one first. Default: none.
     pub alpn_protocols: Vec<String>,
-    /// What a listener negotiates where it terminates TLS.
+    /// The TLS versions, ciphers and curves that a Terminate listener refuses.
     pub tls_parameters: TlsParameters,
     /// The protocol whose clients may ask for TLS in plaintext on a TLS listener. Default: none.
     pub start_tls: Option<StartTls>,

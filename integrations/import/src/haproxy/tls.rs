@@ -8,7 +8,7 @@ use crate::openssl::Choices;
 use crate::pem;
 use crate::report::Problem;
 
-/// What `ssl-default-bind-options` and `ssl-default-server-options` may have beside the versions.
+/// The options of `ssl-default-bind-options` and `ssl-default-server-options`, apart from TLS versions.
 const DEFAULT_OPTIONS: Vocabulary = Vocabulary {
     keyword: "default TLS",
     flags: "",
