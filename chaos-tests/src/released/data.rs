@@ -2,6 +2,7 @@
 
 mod level_7;
 mod level_8;
+mod level_9;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -148,6 +149,9 @@ pub fn record(into: &Path) {
     }
     if level >= Some(8) {
         level_8::configure(&node, tcp[1]);
+    }
+    if level >= Some(9) {
+        level_9::configure(&node, [tcp[1], tcp[2]]);
     }
     let printed = node
         .guideway(&["token", "create", "jane", "--lifetime", "3650d"])
