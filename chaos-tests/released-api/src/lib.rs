@@ -16,3 +16,7 @@ mod v0_2_0 {
 mod v0_3_0 {
     include!("v0_3_0.rs");
 }
+
+mod v0_4_0 {
+    include!("v0_4_0.rs");
+}
