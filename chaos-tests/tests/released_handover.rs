@@ -3,6 +3,7 @@
 //!
 //! `formats/handover-protocol.txt` has the frames of an upgrade of the release, one per line: the sender, the number of file
 //! descriptors, the payload in hexadecimal or `-`, and the message. The tests play one side against the real binary.
+//! From 0.4.0 on, it also has an old process's request for leases, and the response of a node with the release's data.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -17,7 +18,7 @@ use guideway_chaos_tests::{Addresses, repository, wait};
 use serde_json::{Value, json};
 
 /// The releases that upgrade in place.
-const RELEASES: [&str; 2] = ["0.2.0", "0.3.0"];
+const RELEASES: [&str; 3] = ["0.2.0", "0.3.0", "0.4.0"];
 
 /// Fields whose values differ between runs; only their types are compared.
 const VARIABLE: [&str; 9] = [
@@ -42,6 +43,30 @@ fn node_takes_over_from_each_release() {
     RELEASES.into_iter().for_each(take_over_from);
 }
 
+#[test]
+fn node_delegates_leases_to_a_released_process() {
+    let release = "0.4.0";
+    let (addresses, directory) = (Addresses::claim(), tempfile::tempdir().expect("a directory"));
+    let mut node = released_node(release, directory.path(), &addresses);
+    node.start();
+    let expected = outline(golden(release, "lease-response"));
+    wait::until("the released lease", || {
+        let mut control = connect(&node);
+        let request = encode(&golden(release, "lease-request"));
+        control.write_all(&request).expect("an open socket");
+        let response = outline(read_frame(&mut control));
+        (response == expected).then_some(()).ok_or(format!("{response:?}"))
+    });
+}
+
+fn connect(node: &Member) -> UnixStream {
+    let control = wait::until("the control socket", || {
+        UnixStream::connect(node.data_dir().join("control.sock")).map_err(|error| error.to_string())
+    });
+    control.set_read_timeout(Some(wait::DEADLINE)).expect("a timeout");
+    control
+}
+
 fn hand_over_to(release: &str) {
     let (addresses, directory) = (Addresses::claim(), tempfile::tempdir().expect("a directory"));
     let [script, replies, received] = ["new", "new.in", "new.out"].map(|name| directory.path().join(name));
@@ -54,10 +79,7 @@ fn hand_over_to(release: &str) {
 
     let mut request = golden(release, "request");
     (request[0].message["binary"], request[0].message["config"]) = (json!(script), json!(node.config()));
-    let mut control = wait::until("the control socket", || {
-        UnixStream::connect(node.data_dir().join("control.sock")).map_err(|error| error.to_string())
-    });
-    control.set_read_timeout(Some(wait::DEADLINE)).expect("a timeout");
+    let mut control = connect(&node);
     control.write_all(&encode(&request)).expect("an open socket");
     assert_eq!(outline(read_frame(&mut control)), outline(golden(release, "response")));
 
@@ -169,6 +191,11 @@ fn outline(frames: impl IntoIterator<Item = Frame>) -> Vec<(Value, usize)> {
 }
 
 fn clear_variable_fields(message: &mut Value) {
+    message
+        .as_array_mut()
+        .into_iter()
+        .flatten()
+        .for_each(clear_variable_fields);
     for (name, value) in message.as_object_mut().into_iter().flatten() {
         match (VARIABLE.contains(&name.as_str()), &*value) {
             (true, Value::Bool(_)) => *value = json!(false),

@@ -150,7 +150,7 @@ fn a_closed_session_resets_both_sides_with_their_sequence_numbers() {
 }
 
 /// "Too big" from `router` about a packet, of which it quotes the IP header and the ports.
-fn too_big((router, to, ttl): (IpAddr, IpAddr, u8), about: &[u8]) -> Vec<u8> {
+pub(crate) fn too_big((router, to, ttl): (IpAddr, IpAddr, u8), about: &[u8]) -> Vec<u8> {
     let mut frame = Vec::new();
     let written = match router.is_ipv4() {
         true => ip(router, to, ttl)

@@ -4,15 +4,19 @@
 //! A line of `forwarding.txt` is `CASE MESSAGE HEX`, as [`Case::capture`] got it from the release on a little-endian host.
 
 mod level_8;
+mod level_9;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 use std::os::fd::{AsFd, OwnedFd};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use aya::maps::{Array, IterableMap, Map, MapData};
 use guideway_forwarding::Reason;
 use guideway_maglev::Seed;
+use guideway_plan::lease::{WriterLease, WriterLeases};
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::ClientSettings;
 use guideway_plan::resource::ForwardingMode;
@@ -34,6 +38,13 @@ const CASES: [Case; 4] = [
         true,
     ),
 ];
+
+/// A connection to a single writer.
+const LEASED: Case = Case {
+    release: Release::Level9,
+    is_leased: true,
+    ..Case::new("leased-tcp-ipv4", ForwardingMode::Nat, Protocol::Tcp, true)
+};
 
 /// The source ports of records from cluster level 8 on.
 const SPREAD_PORTS: Range<u16> = 49_152..49_408;
@@ -98,15 +109,29 @@ fn released_flow_table_is_inherited() {
             .take_over(&golden["handover"], Some(table))
             .expect("a supported format");
         assert_eq!(node.forwarder.export().expect("an export").0, golden["handover"]);
-        node.apply(&case.plan());
+        case.serve(&node);
         node.forwarder.activate();
         case.assert_resumed(&node);
     }
 }
 
 #[test]
-fn output_matches_the_release() {
-    for case in cases() {
+fn output_matches_level_7() {
+    assert_output_matches(Release::Level7);
+}
+
+#[test]
+fn output_matches_level_8() {
+    assert_output_matches(Release::Level8);
+}
+
+#[test]
+fn output_matches_level_9() {
+    assert_output_matches(Release::Level9);
+}
+
+fn assert_output_matches(release: Release) {
+    for case in cases().filter(|case| case.release == release) {
         assert_eq!(
             case.normalize(&case.capture()),
             case.normalize(&case.golden()),
@@ -118,10 +143,11 @@ fn output_matches_the_release() {
 type Messages = BTreeMap<String, Vec<u8>>;
 
 /// The releases, each at its own cluster level.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
 enum Release {
     Level7,
     Level8,
+    Level9,
 }
 
 impl Release {
@@ -129,6 +155,7 @@ impl Release {
         let version = match self {
             Release::Level7 => "0.2.0",
             Release::Level8 => "0.3.0",
+            Release::Level9 => "0.4.0",
         };
         let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../chaos-tests/released");
         let text =
@@ -143,8 +170,9 @@ impl Release {
 }
 
 fn cases() -> impl Iterator<Item = Case> {
-    let releases = [Release::Level7, Release::Level8].into_iter();
-    releases.flat_map(|release| CASES.map(|case| Case { release, ..case }))
+    let releases = [Release::Level7, Release::Level8, Release::Level9].into_iter();
+    let of_all_releases = releases.flat_map(|release| CASES.map(|case| Case { release, ..case }));
+    of_all_releases.chain([LEASED])
 }
 
 /// One flow through node 1.
@@ -155,6 +183,7 @@ struct Case {
     mode: ForwardingMode,
     protocol: Protocol,
     is_ipv4: bool,
+    is_leased: bool,
 }
 
 impl Case {
@@ -165,6 +194,7 @@ impl Case {
             mode,
             protocol,
             is_ipv4,
+            is_leased: false,
         }
     }
 
@@ -179,11 +209,31 @@ impl Case {
 
     fn start(self, number: u8) -> Node {
         let node = Node::start(number, 4096);
-        if self.release == Release::Level8 {
+        if self.release >= Release::Level8 {
             node.forwarder.spread_records();
         }
-        node.apply(&self.plan());
+        if self.release >= Release::Level9 {
+            node.forwarder.share_path_mtus();
+        }
+        self.serve(&node);
         node
+    }
+
+    fn serve(self, node: &Node) {
+        let leases = self.leases(Duration::from_secs(3600));
+        node.forwarder.set_writer_leases(|| leases);
+        node.apply(&self.plan());
+    }
+
+    fn leases(self, remaining: Duration) -> Arc<WriterLeases> {
+        let lease = WriterLease {
+            writer: Some(SocketAddr::new(host(self.is_ipv4, 11), 8080)),
+            until: Instant::now() + remaining,
+            admits: true,
+            hold: Duration::ZERO,
+        };
+        let pool = pool(self.is_ipv4, &[1], mode(self.mode)).number;
+        Arc::new(self.is_leased.then_some((pool, lease)).into_iter().collect())
     }
 
     /// A client packet with [`PAYLOAD`].
@@ -291,7 +341,7 @@ impl Case {
             slot
         };
         clear_mapping(&mut record[MAPPING..]);
-        if self.release == Release::Level8 {
+        if self.release >= Release::Level8 {
             let (from, _) = ends(&record).expect("UDP");
             assert!(SPREAD_PORTS.contains(&from.port()), "{from}");
             record[SOURCE_PORT].fill(0);

@@ -1,4 +1,4 @@
-//! The peer RPCs that are new in Guideway 0.3.0 match its golden file; see `docs/reference/compatibility.md`.
+//! The peer RPCs that are new or changed in Guideway 0.3.0 and 0.4.0 match their golden files; see `docs/reference/compatibility.md`.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -9,12 +9,12 @@ use super::{RpcRequest, RpcResponse, encode};
 /// Each line is `request` or `response`, then the message.
 #[test]
 fn messages_match_the_release() {
-    let path = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../chaos-tests/released/0.3.0/formats/peer-rpc.txt"
-    );
-    let golden = std::fs::read_to_string(path).expect("a golden file");
-    assert_eq!(golden.lines().count(), 21);
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../chaos-tests/released");
+    let read = |release| std::fs::read_to_string(format!("{directory}/{release}/formats/peer-rpc.txt"));
+    let golden = ["0.3.0", "0.4.0"]
+        .map(|release| read(release).expect("a golden file"))
+        .concat();
+    assert_eq!(golden.lines().count(), 30);
     for line in golden.lines() {
         match line.split_once(' ') {
             Some(("request", json)) => assert_round_trip::<RpcRequest>(json),

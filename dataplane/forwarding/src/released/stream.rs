@@ -1,5 +1,6 @@
 //! The responses that Guideway 0.3.0 added to the replication stream: the prefixes of versions 2 and 3, and flows that the proxy has
-//! handed over. `tests/released/level_8.rs` gives the same golden responses to the real program.
+//! handed over. `tests/released/level_8.rs` gives the same golden responses to the real program. Version 0.4.0 added the
+//! difference between the handshakes to the ID of such a flow.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,7 +21,8 @@ const NOW: i64 = 1 << 40;
 
 #[test]
 fn responses_match_the_release() {
-    let golden = super::golden("0.3.0/formats/forwarding.txt");
+    let golden = ["0.3.0", "0.4.0"].map(|release| super::golden(&format!("{release}/formats/forwarding.txt")));
+    let golden = golden.concat();
     for response in responses() {
         let prefix = format!("{} response ", response.case);
         let hex = golden
@@ -64,8 +66,8 @@ impl Response {
     }
 }
 
-/// From node 1 of `tests/bed.rs`: with both prefixes, with that of version 2, and with neither.
-fn responses() -> [Response; 3] {
+/// From node 1 of `tests/bed.rs`: with both prefixes, with that of version 2, and twice with neither.
+fn responses() -> [Response; 4] {
     let plain = Status {
         is_running: true,
         has_table: true,
@@ -83,6 +85,11 @@ fn responses() -> [Response; 3] {
         ..plain.clone()
     };
     let spliced = offsets::mapping(&connection, [5_000, 77_000], 0x1122_3344_5566_7788);
+    let with_difference = Connection {
+        handshake_difference: Some(0xa1b2_c3d4),
+        ..self::connection()
+    };
+    let with_difference = offsets::mapping(&with_difference, [5_000, 77_000], 0x1122_3344_5566_7788);
     let path = QuicPath {
         client: client(),
         listener: host(100, 5000),
@@ -95,7 +102,8 @@ fn responses() -> [Response; 3] {
     [
         ("handed-over", labels, auto.clone(), vec![flow(spliced)]),
         ("auto", Vec::new(), auto, Vec::new()),
-        ("quic", Vec::new(), plain, vec![flow(quic)]),
+        ("quic", Vec::new(), plain.clone(), vec![flow(quic)]),
+        ("handshake-difference", Vec::new(), plain, vec![flow(with_difference)]),
     ]
     .map(|(case, labels, status, flows)| Response {
         case,

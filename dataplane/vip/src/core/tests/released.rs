@@ -1,4 +1,5 @@
-//! Routed heartbeats match the golden file of Guideway 0.3.0; see `docs/reference/compatibility.md`. `tests/released.rs` has the public formats.
+//! Routed heartbeats match the golden file of Guideway 0.3.0, and those of a node with a leader that of 0.4.0; see
+//! `docs/reference/compatibility.md`. `tests/released.rs` has the public formats.
 
 use crate::core::Heartbeat;
 use crate::wire::{HeartbeatKey, Scope};
@@ -21,6 +22,20 @@ fn routed_heartbeats_match_the_release() {
             [from_hex(hex)],
             "{json}"
         );
+    }
+}
+
+/// A line for each scope, in the same format.
+#[test]
+fn heartbeats_with_a_leader_match_the_release() {
+    let golden = include_str!("../../../../../chaos-tests/released/0.4.0/formats/leader-heartbeats.txt");
+    assert_eq!(golden.lines().count(), 2);
+    let key = HeartbeatKey::new(b"golden");
+    for (line, scope) in golden.lines().zip([Scope::Link, Scope::Routed]) {
+        let (hex, json) = line.split_once(' ').expect("two fields");
+        let heartbeat: Heartbeat = serde_json::from_str(json).expect("a heartbeat");
+        assert_eq!(key.open_with(scope, &from_hex(hex)), Some((heartbeat.clone(), true)));
+        assert_eq!(key.seal_with(scope, heartbeat, true), [from_hex(hex)], "{json}");
     }
 }
 
