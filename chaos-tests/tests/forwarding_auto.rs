@@ -3,13 +3,15 @@
 //!
 //! Needs root, BIRD and the tools: ip, nft.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use guideway_chaos_tests::http::Watch;
 use guideway_chaos_tests::lab::load::Load;
 use guideway_chaos_tests::lab::route::{Mode, Route};
 use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site, VICTIM};
 use guideway_chaos_tests::scenario::Fault;
-use guideway_chaos_tests::wait;
+use guideway_chaos_tests::{api, wait};
 use serde_json::json;
 
 const SURVIVES: &str = "guideway.dev/SurvivesNodeLoss";
@@ -32,15 +34,16 @@ pub(crate) fn wait_for_mode(site: &Site, route: &Route, mode: Mode, detail: &str
 }
 
 pub(crate) fn one_address_survives_an_upgrade_and_a_power_cut(site: &mut Site, fault: Fault<'_, Site>) {
-    let routes = ["TCP", "UDP"].map(|protocol| Route::served(site, protocol, Mode::Nat));
+    let tcp = Route::served(site, "TCP", Mode::Nat);
     let mut load = Load::new(TIMEOUT);
     site.wait_for_members();
     site.gather_on(VICTIM);
-    for route in &routes {
-        wait_for_mode(site, route, Mode::Nat, "");
-    }
-    assert_eq!(routes[0].connect(IPV4).greeting.peer.ip(), site.addresses[IPV4]);
-    load.add(&routes, 40);
+    wait_for_mode(site, &tcp, Mode::Nat, "");
+    assert_eq!(tcp.connect(IPV4).greeting.peer.ip(), site.addresses[IPV4]);
+    load.add(std::slice::from_ref(&tcp), 40);
+    // The upgrade begins before the other nodes have switched this route to NAT.
+    let routes = [tcp, Route::served(site, "UDP", Mode::Nat)];
+    load.add(&routes, 0);
     site.lab.upgrade(VICTIM);
     // Each new session must have NAT at the first attempt.
     load.add(&routes, 4);
@@ -146,5 +149,32 @@ pub(crate) fn expose_prints_the_mode_in_force(site: &mut Site) {
         assert!(output.contains(answer), "{flags}: {output}");
         let greeting = route.try_connect(IPV4).expect("a connection").greeting;
         assert_eq!(Mode::of(greeting.peer.ip()), mode, "{flags}");
+    }
+}
+
+/// The standby nodes switch to NAT after the owner, while the next routes are added.
+pub(crate) fn survival_condition_does_not_flap(site: &mut Site) {
+    let (api, routes) = (site.lab.api(1), [(); 6].map(|()| Route::new(site, "TCP", Mode::Nat)));
+    routes[0].serve(site);
+    let collection = api::collection_of(&routes[0].object());
+    let mut watch = Watch::open(&api.url(&format!("{collection}?watch=true"))).expect("a watch");
+    let mut surviving = BTreeSet::new();
+    for route in &routes[1..] {
+        // The owner of a second address would hide the gap.
+        let mut objects = route.objects();
+        let gateway = objects.iter_mut().find(|object| object["kind"] == "Gateway");
+        gateway.expect("a Gateway")["spec"]["addresses"] = json!([{"value": site.addresses[IPV4]}]);
+        api.apply_together(&objects);
+        while !surviving.contains(&route.name) {
+            let object = watch.event().expect("an event")["object"].take();
+            let (name, generation) = (&object["metadata"]["name"], &object["metadata"]["generation"]);
+            let name = name.as_str().expect("a name");
+            match api::condition_of(&object["status"]["parents"][0]["conditions"], SURVIVES, generation) {
+                Some(found) if found.status == "True" && name != routes[0].name => {
+                    _ = surviving.insert(name.to_owned())
+                }
+                found => assert!(!surviving.contains(name), "{name} is back at {found:?}"),
+            }
+        }
     }
 }

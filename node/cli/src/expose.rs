@@ -229,10 +229,10 @@ pub(super) async fn execute(client: &Client, args: &ExposeArgs) -> Result<String
         delete: args.delete_command(),
     })?;
     client::warn(&serving.warnings);
-    let route = client.get(&manifest::path(&args.route(args.protocol()))).await?;
+    let route = &serving.route;
     wait::report(&format!(
         "survives the loss of a node: {}",
-        super::survival::answer(&route)
+        super::survival::answer(route)
     ));
     let name = ["namespace", "name"].map(|field| route["metadata"][field].as_str().unwrap_or_default());
     // An older node, or a role without statistics, leaves the notice out.

@@ -33,6 +33,12 @@ pub(super) fn answer(route: &Value) -> String {
     RouteSurvival::from_condition(route).map_or_else(|| ONLY_FORWARDED.to_owned(), |survival| survival.answer())
 }
 
+/// The message of the route's `SurvivesNodeLoss` condition, if its status is Unknown.
+pub(super) fn pending_step(route: &Value) -> Option<&str> {
+    let unknown = conditions(route, SURVIVES_NODE_LOSS).find(|found| found["status"] == "Unknown");
+    unknown.map(message)
+}
+
 /// The answers for the attached routes of a list. The cluster must have the level from which forwarded routes have the condition.
 pub(super) fn of_list(list: &Value) -> impl Iterator<Item = RouteSurvival> {
     let has = |route: &Value, name: &'static str| conditions(route, name).any(|found| found["status"] == "True");

@@ -20,8 +20,12 @@ pub(super) enum Decision {
     Nat,
     /// Proxied until the probes have a result.
     Probing,
-    /// With the reason, unless the node that gets the traffic reports it.
+    /// With the reason, if there is one to report.
     Proxy(Option<String>),
+    /// The mode of the node that gets the traffic. Only that node reports it, since a standby switches a little later.
+    Standby {
+        is_nat: bool,
+    },
 }
 
 impl Engine {
@@ -37,7 +41,9 @@ impl Engine {
 
     fn wanted_auto_nat(&mut self) -> impl Iterator<Item = AutoKey> {
         let decisions = self.auto_decisions().into_iter();
-        decisions.filter_map(|(service, decision)| (decision == Decision::Nat).then(|| service.auto_key()))
+        let nat =
+            decisions.filter(|(_, decision)| matches!(decision, Decision::Nat | Decision::Standby { is_nat: true }));
+        nat.map(|(service, _)| service.auto_key())
     }
 
     /// A service that starts in the proxy needs no preparation there, and follows its decision at once.
@@ -92,12 +98,8 @@ fn decide(
     let (key, address) = (service.auto_key(), service.address);
     let mut peers = inputs.connected().map(|(_, status)| status);
     if inputs.is_standby(address) {
-        let is_forwarded = peers.any(|peer| peer.held.contains(&address) && peer.auto_nat.contains(&key));
-        return if is_forwarded {
-            Decision::Nat
-        } else {
-            Decision::Proxy(None)
-        };
+        let is_nat = peers.any(|peer| peer.held.contains(&address) && peer.auto_nat.contains(&key));
+        return Decision::Standby { is_nat };
     }
     let has_source =
         inputs.is_listener_source(address) || inputs.own_sources().any(|source| source.is_ipv4() == address.is_ipv4());

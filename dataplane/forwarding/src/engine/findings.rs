@@ -95,7 +95,7 @@ impl Engine {
             *all += 1;
             let finding = match decision {
                 Decision::Nat if service.mode == ForwardingMode::Nat => continue,
-                Decision::Proxy(None) => continue,
+                Decision::Proxy(None) | Decision::Standby { .. } => continue,
                 Decision::Nat | Decision::Probing => finding(Cause::ProbePending, None, None),
                 Decision::Proxy(reason) => {
                     *proxied = proxied.saturating_add(if service.address.is_ipv4() { u64::MAX } else { 1 });

@@ -1,5 +1,5 @@
-//! Decides when an exposed service serves: its listener is bound, its table is active, and an endpoint has passed a
-//! probe.
+//! Decides when an exposed service serves: its listener is bound, its table is active, an endpoint has passed a
+//! probe, and its forwarding mode is decided.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -11,8 +11,8 @@ use guideway_model::resource::WriterStatus;
 use serde_json::Value;
 
 use super::ExposeArgs;
-use crate::manifest;
 use crate::wait::{self, Progress, WaitError, condition, message};
+use crate::{manifest, survival};
 
 /// Endpoints whose last probe is read in one poll; each read queries every node. The others count once they are marked
 /// down.
@@ -27,6 +27,8 @@ pub(super) struct Serving {
     pub(super) addresses: Vec<String>,
     /// Endpoints that fail their check, and names that do not resolve.
     pub(super) warnings: Vec<String>,
+    /// The route object, with its `SurvivesNodeLoss` condition.
+    pub(super) route: Value,
 }
 
 /// The results of the endpoints' probes.
@@ -58,11 +60,13 @@ pub(super) fn rejection(object: &Value, awaits_certificate: bool) -> Option<Stri
 
 /// Waits until the service serves.
 pub(super) async fn serving(client: &Client, args: &ExposeArgs) -> Result<Serving, WaitError> {
-    let probed_by = Instant::now() + FIRST_PROBES.min(args.timeout / 2);
-    wait::until(Some(args.timeout), || poll(client, args, probed_by)).await
+    let began = Instant::now();
+    wait::until(Some(args.timeout), || poll(client, args, began)).await
 }
 
-async fn poll(client: &Client, args: &ExposeArgs, probed_by: Instant) -> Result<Progress<Serving>, RequestError> {
+async fn poll(client: &Client, args: &ExposeArgs, began: Instant) -> Result<Progress<Serving>, RequestError> {
+    // The remaining first health checks and the forwarding mode are optional, so they get only half of the timeout.
+    let is_early = began.elapsed() < args.timeout / 2;
     let gateway = client.get(&manifest::path(&args.gateway())).await?;
     let programmed = condition(&gateway["status"], "Programmed");
     if programmed["status"] != "True" {
@@ -108,14 +112,22 @@ async fn poll(client: &Client, args: &ExposeArgs, probed_by: Instant) -> Result<
         }
         // The endpoints of a single writer begin down.
         let may_be_unprobed = probes.unknown > 0 || (writer.is_some() && !probes.failures.is_empty());
-        if probes.passed == 0 || (may_be_unprobed && Instant::now() < probed_by) {
+        if probes.passed == 0 || (may_be_unprobed && is_early && began.elapsed() < FIRST_PROBES) {
             return Ok(Progress::Pending("waiting for the first health checks".to_owned()));
         }
         warnings = probes.failures;
     }
+    let route = client.get(&manifest::path(&args.route(args.protocol()))).await?;
+    if let Some(step) = survival::pending_step(&route).filter(|_| is_early) {
+        return Ok(Progress::Pending(step.to_owned()));
+    }
     warnings.extend((resolved["status"] == "False").then_some(unresolved));
     let addresses = args.ports.iter().flat_map(|port| addresses(&gateway, *port)).collect();
-    Ok(Progress::Done(Serving { addresses, warnings }))
+    Ok(Progress::Done(Serving {
+        addresses,
+        warnings,
+        route,
+    }))
 }
 
 /// The Pools or EndpointHealths of the service's route.
