@@ -82,19 +82,26 @@ impl Inputs {
     }
 
     /// The local addresses and peer statuses, which the next process of an upgrade needs before its first pull.
+    ///
+    /// This node's own listeners with NAT follow the peers' as one more extension, which older releases ignore.
     pub(crate) fn export(&self) -> Vec<u8> {
         let peers: Vec<(NodeId, &Status)> = self.connected().collect();
         let message = stream::encode(&(&self.local, &peers), &[]);
-        stream::with_auto(message, peers.iter().map(|(_, status)| *status))
+        let own = (!self.auto_nat.is_empty()).then(|| Status {
+            auto_nat: self.auto_nat.clone(),
+            ..Status::default()
+        });
+        stream::with_auto(message, peers.iter().map(|(_, status)| *status).chain(&own))
     }
 
     pub(crate) fn import(&mut self, bytes: &[u8]) -> Option<()> {
         let (sets, message) = stream::split_auto(bytes)?;
         let ((local, mut peers), _) = stream::decode::<(_, Vec<(NodeId, Status)>)>(message)?;
-        for ((_, status), extension) in peers.iter_mut().zip(sets) {
-            (status.auto_nat, status.local_endpoints) = extension;
+        let mut sets = sets.into_iter();
+        for (_, status) in &mut peers {
+            (status.auto_nat, status.local_endpoints) = sets.next().unwrap_or_default();
         }
-        self.local = local;
+        (self.local, self.auto_nat) = (local, sets.next().unwrap_or_default().0);
         let peer = |status| Peer {
             status,
             answered: Some(now()),
