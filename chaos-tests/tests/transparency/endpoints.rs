@@ -2,6 +2,7 @@
 
 use std::io::Read;
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 use guideway_chaos_tests::lab::route::{Mode, Route};
 use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, UNCONFIGURED};
@@ -58,6 +59,17 @@ pub(crate) fn udp_flows_leave_a_server_without_power(site: &Site) {
         site.sample(&NODES, failures, &[("route", &name), ("cause", "refused")]),
         0.0
     );
+    // The failure counters and the kernel's probes both find the timeout. A node samples them once a second.
+    let mut last = (-1.0, Instant::now());
+    wait::until("the nodes stop writing reports to the log", || {
+        let reports = site.sample(&NODES, "guideway_node_finding_reports_total", &[]);
+        if reports > last.0 {
+            last = (reports, Instant::now());
+        }
+        (last.1.elapsed() > Duration::from_secs(3))
+            .then_some(())
+            .ok_or_else(|| reports.to_string())
+    });
 }
 
 /// It leaves routing rules on the endpoints.

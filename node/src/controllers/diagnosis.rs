@@ -88,10 +88,11 @@ impl Diagnosis {
                 known.push(finding);
             }
         }
-        // As the state keeps them.
-        found
-            .values_mut()
-            .for_each(|findings| findings.sort_by_key(|finding| finding.cause));
+        // As the state keeps them. Any other form would differ from the record for good, and be reported every second.
+        for findings in found.values_mut() {
+            findings.sort_by_key(|finding| finding.cause);
+            findings.dedup_by_key(|finding| finding.cause);
+        }
         self.metrics.findings(
             found
                 .values()
@@ -127,12 +128,6 @@ impl Diagnosis {
             difference.truncate(State::FINDINGS_AT_ONCE);
             if difference.is_empty() {
                 reporter.settled();
-                if is_active
-                    && planned > self.data_path.served()
-                    && state.bind_report(own, &self.binds.all()).is_empty()
-                {
-                    self.data_path.set_served(planned);
-                }
             } else {
                 let command = Command::ReportFindings {
                     node: own,
@@ -140,6 +135,15 @@ impl Diagnosis {
                     findings: difference,
                 };
                 reporter.report(command).await;
+            }
+            // After the report: while other routes' findings keep changing, no sample is without a difference.
+            let state = applied.borrow().state.clone();
+            if is_active
+                && planned > self.data_path.served()
+                && state.findings_report(own, self.incarnation, &found).is_empty()
+                && state.bind_report(own, &self.binds.all()).is_empty()
+            {
+                self.data_path.set_served(planned);
             }
         }
     }
