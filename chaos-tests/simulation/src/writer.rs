@@ -1,4 +1,4 @@
-//! The leases of a Backend with `singleWriter`: the real state machine and each node's real [`Leases`], on clocks that drift.
+//! The leases of a Backend with `singleWriter`: the real state machine and each node's real `Leases`, on clocks that drift.
 //!
 //! Raft is reduced to what the protocol may assume: one log, and reads that see every earlier commit. Anything may be late. The oracle
 //! asks every data path, at every tick, where it would pass a client's data.

@@ -12,8 +12,8 @@ fn every_address_has_exactly_one_owner() {
         40
     };
     let mut moves = 0;
-    // In the last, a stalled node hands over at the moment of a check.
-    for seed in (0..seeds).chain([847]) {
+    // A stalled node hands over: in 847 at the moment of a check, and in 1985 without a majority.
+    for seed in (0..seeds).chain([847, 1985]) {
         moves += run(seed, STEPS, None).unwrap_or_else(|failure| panic!("seed {seed}: {failure:?}"));
     }
     assert!(moves as u64 > seeds, "the faults moved only {moves} addresses");

@@ -1,7 +1,7 @@
 //! `announce: Hook`: the cores call a provider that is slow, fails, hangs and carries out requests late, while nodes fail.
 //!
 //! No call may start on a node that is cut off, or with a lower epoch than an earlier one. Once the provider works again, it must route
-//! the address to the only healthy node that has it.
+//! the address to a healthy node that has it, and the nodes that hear that one must have released it.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -147,13 +147,21 @@ impl World {
 
     fn settle(&mut self) -> Result<(), Violation> {
         self.advance(UNRELIABLE + RECOVERY)?;
-        // A node that is cut off keeps the address.
+        // A node that is cut off keeps the address. So does a previous owner that cannot hear of the new one's success.
         let mut holders = self.network.holders().remove(0).1;
-        holders.retain(|node| !self.is_cut_off(*node));
+        let is_apart = |node| {
+            self.route
+                .is_some_and(|owner| self.is_path_broken(owner, node) || self.is_path_broken(node, owner))
+        };
+        holders.retain(|node| !self.is_cut_off(*node) && !is_apart(*node));
         if holders.len() != 1 || self.route != Some(holders[0]) {
             return Err(Violation::Misrouted(self.route, holders));
         }
         Ok(())
+    }
+
+    fn is_path_broken(&self, from: usize, to: usize) -> bool {
+        self.network.fault(from) == Some(Fault::OnePath) && to == (from + 1) % NODES
     }
 
     fn is_cut_off(&self, node: usize) -> bool {

@@ -10,6 +10,7 @@
 //!   └───────────────────────────────────────────────────────────────────────────────┘
 //! ```
 
+mod defense;
 mod outage;
 mod provider;
 pub(super) mod snapshot;
@@ -37,8 +38,6 @@ const STAGGER: u32 = 4;
 const SLOW_PROBE: Duration = Duration::from_millis(500);
 /// How long an owner without a majority keeps an address while no host answers it; also how long a conflict is remembered.
 const SILENCE: Duration = Duration::from_millis(1500);
-/// How long an owner without a majority waits for a rival with a higher MAC address to yield.
-const RIVALRY: Duration = Duration::from_millis(700);
 /// How long the previous owner keeps an address after a handover, to deliver replies and to reset its connections.
 const LINGER: Duration = Duration::from_millis(300);
 /// How long a lost owner is still reported, so that a failover does not show as an outage in conditions.
@@ -533,7 +532,7 @@ impl Address {
             return self.enter(handover.map_or(Phase::Idle, |_| Phase::Lingering { until }));
         }
         let is_alone = self.acknowledged < now;
-        if !self.installed || (is_alone && !self.has_hook() && self.must_yield(context)) {
+        if !self.installed || (is_alone && !self.has_hook() && self.must_yield(tenure, since, context)) {
             self.last_owner = None;
             return self.enter(Phase::Idle);
         }
@@ -565,35 +564,5 @@ impl Address {
             }
             (to, None) => to.map(|to| (to, MoveReason::Placement)),
         }
-    }
-
-    /// Announces and defends an address that the node has owned since `since`.
-    fn announce(&mut self, since: Duration, is_alone: bool, context: &Context<'_>, actions: &mut Actions) {
-        let now = context.now;
-        actions.probe_witness |= is_alone && !is_within(context.witness, SLOW_PROBE, now);
-        if (is_alone || self.conflict.is_some()) && !is_within(self.probed, SLOW_PROBE, now) {
-            actions.probes.push(self.assignment.address);
-            self.probed = Some(now);
-        }
-        // The previous owner's kernel answers until its lease ends, and each of its answers may redirect a client.
-        let pause = context.interval * if now < since + SLOW_PROBE { 1 } else { 3 };
-        let is_challenged = self
-            .conflict
-            .is_some_and(|conflict| Some(conflict.last) > self.announced);
-        let is_repeating = self.announced < Some(since + OLD_LEASE) && !is_within(self.announced, pause, now);
-        if is_repeating || (is_challenged && !is_within(self.announced, context.interval, now)) {
-            self.deferred = Some(Deferred::Announcement);
-            if self.announced.is_none() {
-                self.send_deferred(actions, now);
-            }
-        }
-    }
-
-    /// An owner without a majority yields to any host that answers, and when it is isolated. Of two such owners the one with the
-    /// higher MAC address yields first, so that one is left.
-    fn must_yield(&self, context: &Context<'_>) -> bool {
-        let is_isolated = context.now >= self.acknowledged.max(context.witness.unwrap_or_default()) + SILENCE;
-        let loses = |rival: Conflict| rival.mac < context.mac || rival.last >= rival.first + RIVALRY;
-        is_isolated || self.conflict.is_some_and(loses)
     }
 }

@@ -1,0 +1,46 @@
+//! How the owner of a Layer 2 address announces it, and when it yields to another host.
+
+use std::time::Duration;
+
+use super::{Address, Conflict, Context, Deferred, MoveReason, OLD_LEASE, Ownership, SILENCE, SLOW_PROBE};
+use crate::core::{Actions, is_within};
+
+/// How long an owner without a majority waits for a rival with a higher MAC address to yield.
+const RIVALRY: Duration = Duration::from_millis(700);
+
+impl Address {
+    /// Announces and defends an address that the node has owned since `since`.
+    pub(super) fn announce(&mut self, since: Duration, is_alone: bool, context: &Context<'_>, actions: &mut Actions) {
+        let now = context.now;
+        actions.probe_witness |= is_alone && !is_within(context.witness, SLOW_PROBE, now);
+        if (is_alone || self.conflict.is_some()) && !is_within(self.probed, SLOW_PROBE, now) {
+            actions.probes.push(self.assignment.address);
+            self.probed = Some(now);
+        }
+        // The previous owner's kernel answers until its lease ends, and each of its answers may redirect a client.
+        let pause = context.interval * if now < since + SLOW_PROBE { 1 } else { 3 };
+        let is_challenged = self
+            .conflict
+            .is_some_and(|conflict| Some(conflict.last) > self.announced);
+        let is_repeating = self.announced < Some(since + OLD_LEASE) && !is_within(self.announced, pause, now);
+        if is_repeating || (is_challenged && !is_within(self.announced, context.interval, now)) {
+            self.deferred = Some(Deferred::Announcement);
+            if self.announced.is_none() {
+                self.send_deferred(actions, now);
+            }
+        }
+    }
+
+    /// An owner without a majority yields to any host that answers, and when it is isolated. Of two such owners the one with the
+    /// higher MAC address yields first, so that one is left.
+    pub(super) fn must_yield(&self, tenure: Ownership, since: Duration, context: &Context<'_>) -> bool {
+        let is_isolated = context.now >= self.acknowledged.max(context.witness.unwrap_or_default()) + SILENCE;
+        let loses = |rival: Conflict| rival.mac < context.mac || rival.last >= rival.first + RIVALRY;
+        // After a handover the previous owner lingers, and would let go even if this node yielded. A real rival answers the next probe.
+        let is_handover = !matches!(tenure.reason, MoveReason::Assigned | MoveReason::OwnerLost);
+        let rival = self
+            .conflict
+            .filter(|rival| !is_handover || rival.last >= since + SLOW_PROBE);
+        is_isolated || rival.is_some_and(loses)
+    }
+}
