@@ -9,6 +9,7 @@ use guideway_forwarding::{Event, Reason};
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::ClientSettings;
 use guideway_plan::resource::ForwardingMode;
+use guideway_plan::session::SessionState;
 
 use crate::bed::frames::{IN, OUT, ends, syn, tcp, udp};
 use crate::bed::{DROP, Node, REDIRECT, active_active, client, host, mode, plan, pool, socket, until, vip};
@@ -161,6 +162,47 @@ fn the_next_process_has_the_flows_that_were_created_until_it_attached() {
     }
 }
 
+/// Node 2 gets the record of a connection that ends on node 1, and nothing else.
+#[test]
+fn a_stale_handshake_from_a_peer_fails_no_endpoint() {
+    for is_upgrade in [true, false] {
+        let (nodes, client, vip) = (pair(true, Protocol::Tcp), client(true, 1), vip(true));
+        let ((source, endpoint), record) = open(&nodes, &syn(client, vip));
+        let [old, peer] = nodes;
+        peer.run(&record);
+        old.forward(&tcp((endpoint, source, IN), "S", (500, Some(101)), &[]));
+        old.forward(&tcp((client, vip, IN), "", (101, Some(501)), &[]));
+        old.forward(&tcp((client, vip, IN), "R", (101, None), &[]));
+        old.wait_for(Event::Closed(Reason::ClientRst));
+        let new = Node::start(1, 4096);
+        if is_upgrade {
+            let (state, table) = old.forwarder.export().expect("descriptors");
+            new.forwarder.take_over(&state, table).expect("the same version");
+        }
+        new.apply(&plan(
+            socket(true, Protocol::Tcp),
+            pool(true, &[1, 1], mode(ForwardingMode::Nat)),
+            ClientSettings::default(),
+        ));
+        if is_upgrade {
+            new.enter();
+            new.forwarder.activate();
+        }
+        new.pull_from(&peer);
+        if is_upgrade {
+            let reply = tcp((endpoint, source, IN), "", (501, Some(101)), &[]);
+            assert_eq!(new.run(&reply).action, DROP, "it has no mapping");
+        } else {
+            until("the handshake is listed", || new.state(client));
+            until("it is given up", || new.state(client).is_none().then_some(()));
+            // The sweep has run by the time it reports another flow.
+            connect(&new, crate::bed::client(true, 2), vip);
+            new.wait_for(Event::Opened);
+            assert!(!new.events().contains(&Event::Closed(Reason::ConnectFailed)));
+        }
+    }
+}
+
 /// Node 2 never hears of the greeting, so the client ignores its first reset.
 #[test]
 fn a_close_with_an_old_sequence_number_still_resets_the_client() {
@@ -179,6 +221,50 @@ fn a_close_with_an_old_sequence_number_still_resets_the_client() {
     second.sent(|frame| segment(frame) == Some((false, 500)));
     second.run(&tcp((client, vip, IN), "", (101, Some(509)), &[]));
     second.sent(|frame| segment(frame) == Some((true, 509)));
+}
+
+/// The replies pass node 2, which reports the SYN-ACK and is lost before it reports the FIN.
+#[test]
+fn a_fin_that_only_a_lost_node_has_seen_still_ends_the_session() {
+    let (client, vip, pool) = (client(true, 1), vip(true), pool(true, &[1], mode(ForwardingMode::Nat)));
+    let nodes = active_active(&plan(socket(true, Protocol::Tcp), pool, ClientSettings::default()));
+    let ((source, endpoint), record) = open(&nodes, &syn(client, vip));
+    let [first, second] = nodes;
+    second.run(&record);
+    second.forward(&tcp((endpoint, source, IN), "S", (500, Some(101)), &[]));
+    first.forward(&tcp((client, vip, IN), "", (101, Some(501)), &[]));
+    until("the handshake is verified", || {
+        first.pull_from(&second);
+        first.events().contains(&Event::Opened).then_some(())
+    });
+    first.forward(&tcp((client, vip, IN), "F", (101, Some(501)), &[]));
+    second.forward(&tcp((endpoint, source, IN), "F", (501, Some(102)), &[]));
+    first.forward(&tcp((client, vip, IN), "", (102, Some(502)), &[]));
+    first.sent(|frame| ends(frame) == Some((vip, client)));
+    // The client answers from TIME-WAIT. The endpoint's reset ends that, but has a number that the node cannot verify.
+    first.forward(&tcp((client, vip, IN), "", (102, Some(502)), &[]));
+    first.forward(&tcp((endpoint, source, IN), "R", (502, None), &[]));
+    first.sent(|frame| ends(frame) == Some((vip, client)));
+    first.forward(&tcp((client, vip, IN), "R", (102, None), &[]));
+    until("the session ends", || first.state(client).is_none().then_some(()));
+}
+
+/// Node 1 reports nothing, as when it is frozen, until it has ended the half-closed session.
+#[test]
+fn a_late_ack_through_another_node_does_not_undo_the_fin() {
+    let (client, vip) = (client(true, 1), vip(true));
+    let pool = pool(true, &[1], mode(ForwardingMode::DirectReturn));
+    let [first, second] = active_active(&plan(socket(true, Protocol::Tcp), pool, ClientSettings::default()));
+    first.forward(&syn(client, vip));
+    first.forward(&tcp((client, vip, IN), "", (101, Some(501)), &[]));
+    first.wait_for(Event::Opened);
+    second.pull_from(&first);
+    first.forward(&tcp((client, vip, IN), "F", (101, Some(501)), &[]));
+    first.wait_for(Event::Closed(Reason::ClientFin));
+    second.forward(&tcp((client, vip, IN), "", (102, Some(502)), &[]));
+    until("the takeover", || second.session(client));
+    second.pull_from(&first);
+    assert_eq!(second.state(client), Some(SessionState::HalfClosed));
 }
 
 #[test]

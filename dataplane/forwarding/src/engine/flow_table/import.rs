@@ -37,6 +37,8 @@ impl Import {
     /// The first copy.
     pub(in crate::engine) fn import_all(&mut self, flows: &mut FlowTable, program: &mut Program, table: &Slots) {
         self.imported = now();
+        // This table continues that one, so it has lost no flow.
+        flows.created = i64::MIN;
         import(flows, program, table, 0..table.len(), |slot| {
             Some(slot.read()).filter(is_open)
         });

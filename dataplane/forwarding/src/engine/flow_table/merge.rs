@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::tracked::{Tracked, state, tenths};
 use crate::abi::{Code, FROM_CLIENT, FROM_ENDPOINT, Flow, Mapping, Operation, cookie, flag, mode};
 use crate::engine::{FlowTable, Program, now};
+use crate::kernel::Slot;
 use crate::lifetime::SECOND;
 
 /// The flags that mean the same on every node, and are never cleared.
@@ -51,7 +52,13 @@ impl FlowTable {
                 }
                 Some(local) if local.created > remote.created => {}
                 _ if remote.has(flag::CLOSED) || (own == Some(remote.carrier) && remote.created > self.created) => {}
-                _ => missing.push(remote),
+                _ => {
+                    // As after a takeover, the handshake may have finished in the table that this node has lost.
+                    if own == Some(remote.carrier) && remote.has(flag::HALF_OPEN) {
+                        remote.term = remote.term.saturating_add(1);
+                    }
+                    missing.push(remote);
+                }
             }
         }
         program.operate(&mut operations);
@@ -89,38 +96,16 @@ impl FlowTable {
         if remote.is_handed_over() && self.handovers.attach(slot, remote) {
             tracked.names = None;
         }
-        if remote.has(flag::EXPIRED) && own.seen > remote.seen + LATER {
-            // Taking the flow over announces it again.
-            cell.term.fetch_max(remote.term, Relaxed);
-            cell.flags.fetch_or(flag::ACTIVE[FROM_CLIENT] | flag::CHANGED, Relaxed);
-            return;
-        }
         if own.is_pending() && remote.has_cookie_flag(cookie::SPLICED) {
             // For a flow that it has, the program only copies the offsets.
             operations.push(Operation::with(Code::Install, 0, remote.mapping));
         }
-        let mut added = remote.flags & SHARED | flag::CHANGED;
-        for direction in [FROM_CLIENT, FROM_ENDPOINT] {
-            let known = flag::KNOWN[direction];
-            let bytes = merged_bytes(own, remote, direction);
-            let gained = bytes.saturating_sub(cell.bytes[direction].fetch_max(bytes, Relaxed));
-            if bytes < own.bytes[direction] {
-                cell.bytes[direction].store(bytes, Relaxed);
-            }
-            // The other node has counted these in its metrics.
-            tracked.accounted[direction] += gained;
-            let has_new_fin = remote.has(flag::FIN[direction]) && !own.has(flag::FIN[direction]);
-            if remote.has(known) && (gained > 0 || has_new_fin || !own.has(known)) {
-                cell.sequence[direction].store(remote.sequence[direction], Relaxed);
-                let gap = if direction == FROM_CLIENT { flag::GAP } else { 0 };
-                cell.flags.fetch_and(!(flag::SEEN[direction] | gap), Relaxed);
-                added |= known;
-            }
-            if cell.packets[direction].fetch_max(remote.packets[direction], Relaxed) < remote.packets[direction]
-                && direction == FROM_CLIENT
-            {
-                cell.ack.store(remote.ack, Relaxed);
-            }
+        let mut added = remote.flags & SHARED | flag::CHANGED | merge_counters(cell, tracked, own, remote);
+        if remote.has(flag::EXPIRED) && own.seen > remote.seen + LATER {
+            // Taking the flow over announces it again. A FIN that only the other node has seen still counts.
+            cell.term.fetch_max(remote.term, Relaxed);
+            cell.flags.fetch_or(added | flag::ACTIVE[FROM_CLIENT], Relaxed);
+            return;
         }
         if cell.seen.fetch_max(remote.seen, Relaxed) < remote.seen && own.has(flag::STRAY_SYN) {
             // The answer has passed the other node.
@@ -149,6 +134,34 @@ impl FlowTable {
         }
         cell.flags.fetch_or(added, Relaxed);
     }
+}
+
+/// Merges bytes, packets and sequence numbers into `cell`. Returns the flags to add.
+fn merge_counters(cell: &Slot, tracked: &mut Tracked, own: &Flow, remote: &Flow) -> u32 {
+    let mut added = 0;
+    for direction in [FROM_CLIENT, FROM_ENDPOINT] {
+        let known = flag::KNOWN[direction];
+        let bytes = merged_bytes(own, remote, direction);
+        let gained = bytes.saturating_sub(cell.bytes[direction].fetch_max(bytes, Relaxed));
+        if bytes < own.bytes[direction] {
+            cell.bytes[direction].store(bytes, Relaxed);
+        }
+        // The other node has counted these in its metrics.
+        tracked.accounted[direction] += gained;
+        let has_new_fin = remote.has(flag::FIN[direction]) && !own.has(flag::FIN[direction]);
+        if remote.has(known) && (gained > 0 || has_new_fin || !own.has(known)) {
+            cell.sequence[direction].store(remote.sequence[direction], Relaxed);
+            let gap = if direction == FROM_CLIENT { flag::GAP } else { 0 };
+            cell.flags.fetch_and(!(flag::SEEN[direction] | gap), Relaxed);
+            added |= known;
+        }
+        if cell.packets[direction].fetch_max(remote.packets[direction], Relaxed) < remote.packets[direction]
+            && direction == FROM_CLIENT
+        {
+            cell.ack.store(remote.ack, Relaxed);
+        }
+    }
+    added
 }
 
 /// The greater count, unless that is of a node which has missed the FIN, and counted it as a byte of the next segment.

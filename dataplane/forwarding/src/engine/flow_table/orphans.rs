@@ -1,4 +1,5 @@
-//! Finds out which TCP flows of a lost node had ended before it could say so, and which have ended with a reset that the program ignored.
+//! Finds out which TCP flows have ended unnoticed: on a lost node, with a FIN that only a lost node saw, or with a reset that the program
+//! ignored.
 //!
 //! A flow that stays silent after its takeover gets keepalive probes toward its client. A client without the connection resets it. One in
 //! TIME-WAIT answers with an ACK, which the endpoint resets. A live connection only exchanges ACKs.
@@ -6,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::abi::{FROM_ENDPOINT, Flow, flag, mode};
+use super::tracked::{Tracked, state};
+use crate::abi::{FROM_CLIENT, FROM_ENDPOINT, Flow, flag, mode};
 use crate::engine::peers::is_open;
 use crate::engine::{Inputs, Program, now, number};
 use crate::lifetime::SECOND;
@@ -18,6 +20,8 @@ const INTERVAL: i64 = SECOND;
 const PROBES: u8 = 2;
 /// With DirectReturn the endpoint's reset passes no node, and the client may ignore it (RFC 1337). A last probe follows its TIME-WAIT.
 const AFTER_TIME_WAIT: i64 = 65 * SECOND;
+/// The time for replies to move from a lost node to another, which must see the endpoint's reset.
+const FAILOVER: i64 = 5 * SECOND;
 /// Flows that one tick looks at; the others wait.
 const AT_ONCE: usize = 512;
 
@@ -54,10 +58,29 @@ fn probes(flow: &Flow) -> u8 {
 }
 
 impl Orphans {
-    /// A client that resets after a segment of its own was lost, such as its FIN, uses a number that the program cannot verify.
-    pub(super) fn check_reset(&mut self, slot: u32, flow: &Flow, now: i64, has_new_packets: bool) {
-        if has_new_packets && flow.has(flag::GAP) && flow.has(flag::FIN[FROM_ENDPOINT]) {
+    /// Adds a half-closed flow of this node whose other half may have been closed too.
+    pub(super) fn check_half_closed(
+        &mut self,
+        slot: u32,
+        flow: &Flow,
+        tracked: &mut Tracked,
+        now: i64,
+        is_carrier: bool,
+    ) {
+        if !is_carrier {
+            return;
+        }
+        let is_quiet = tracked.has(state::QUIET);
+        // A client that resets after a segment of its own was lost, such as its FIN, uses a number that the program cannot verify.
+        if !is_quiet && flow.has(flag::GAP) && flow.has(flag::FIN[FROM_ENDPOINT]) {
             self.add(slot, flow, now, false);
+        }
+        // The node that the replies pass may be lost before it reports the endpoint's FIN.
+        let awaits_report = flow.mapping.mode == mode::NAT
+            && flow.has(flag::FIN[FROM_CLIENT])
+            && !flow.has(flag::SEEN[FROM_ENDPOINT] | flag::HALF_OPEN);
+        if is_quiet && awaits_report && !self.by_slot.contains_key(&slot) && tracked.set(state::PROBED, true) {
+            self.add(slot, flow, now + FAILOVER, false);
         }
     }
 
@@ -120,6 +143,10 @@ impl Orphans {
         let orphan = self.probed_and_silent(slot, flow);
         match reason {
             Reason::BackendRst if orphan.is_some() => Reason::ClientFin,
+            // The client has answered the first probe from TIME-WAIT.
+            Reason::ClientRst if flow.has(flag::FIN[FROM_CLIENT]) && orphan.is_some_and(|orphan| orphan.probes > 1) => {
+                Reason::ClientFin
+            }
             Reason::ClientRst if orphan.is_some() && !flow.has(flag::HALF_OPEN) => Reason::BackendFin,
             _ => reason,
         }

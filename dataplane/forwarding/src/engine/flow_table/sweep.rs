@@ -311,7 +311,7 @@ impl FlowTable {
                 let tracked = Tracked::of(&mut self.tracked, slot);
                 let is_active = before & ACTIVE != 0;
                 tracked.set(state::QUIET, !is_active);
-                self.orphans.check_reset(slot, &flow, now, is_carrier && is_active);
+                self.orphans.check_half_closed(slot, &flow, tracked, now, is_carrier);
                 tracked.state |= if is_active && is_live { state::UNREPORTED } else { 0 };
                 let is_orphan = is_live && now < flow.created + YOUNG && inputs.is_lost(flow.carrier);
                 let relays = is_orphan && tracked.set(state::RELAYED, true);

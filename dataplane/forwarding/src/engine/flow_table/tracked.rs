@@ -17,6 +17,8 @@ pub(in crate::engine) mod state {
     /// It has had packets that the peers have not been told of.
     pub(crate) const UNREPORTED: u8 = 8;
     pub(crate) const RELAYED: u8 = 16;
+    /// Its client is probed for a missed FIN only once, since the answers count as traffic. Only replicas are `RELAYED`.
+    pub(crate) const PROBED: u8 = RELAYED;
     /// It is unlinked, and is freed when it is due.
     pub(crate) const FREEING: u8 = 32;
     /// It is closed, and the sweep need not read its slot before it is due.
