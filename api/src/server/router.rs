@@ -138,16 +138,17 @@ async fn group_request(
     dispatch::serve(server, &group, &version, &rest, request).await
 }
 
-async fn openapi_v2(headers: HeaderMap) -> Response<Body> {
-    openapi::v2::document(&headers)
+// The first request builds the OpenAPI documents. On the executor, that would delay this node's responses to the leader.
+async fn openapi_v2(headers: HeaderMap) -> Result<Response<Body>, Status> {
+    blocking(move || openapi::v2::document(&headers)).await
 }
 
-async fn openapi_index() -> Response<Body> {
-    response::json(StatusCode::OK, &openapi::index())
+async fn openapi_index() -> Result<Response<Body>, Status> {
+    blocking(|| response::json(StatusCode::OK, &openapi::index())).await
 }
 
-async fn openapi_document(Path(path): Path<String>, headers: HeaderMap) -> Response<Body> {
-    openapi::document(&path, &headers).unwrap_or_else(IntoResponse::into_response)
+async fn openapi_document(Path(path): Path<String>, headers: HeaderMap) -> Result<Response<Body>, Status> {
+    blocking(move || openapi::document(&path, &headers)).await?
 }
 
 async fn version(State(server): Shared) -> Response<Body> {
