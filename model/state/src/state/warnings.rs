@@ -74,7 +74,7 @@ impl State {
                 }
             }
             Object::BackendTrafficPolicy(policy) => warnings.extend(context.unused_without_quic(policy)),
-            Object::ClientTrafficPolicy(policy) => warnings.extend(context.unused_by_listeners(policy)),
+            Object::ClientTrafficPolicy(policy) => warnings.extend(context.client_policy(policy)),
             Object::ResourceQuota(quota)
                 if self.level < State::TENANT_ISOLATION && quota.runtime_limit(RuntimeMeasure::Flows).is_some() =>
             {
@@ -330,6 +330,63 @@ impl Context<'_> {
         listeners
             .filter(|listener| section.is_none_or(|name| name == listener.name))
             .collect()
+    }
+
+    fn client_policy(&self, policy: &ClientTrafficPolicy) -> Vec<String> {
+        [self.unused_by_listeners(policy), self.partial_accept_limits(policy)].concat()
+    }
+
+    /// Accept limits that another listener of the same TLS port lacks. A connection is accepted before its server name is known.
+    fn partial_accept_limits(&self, policy: &ClientTrafficPolicy) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for target in &policy.spec.target_refs {
+            let key = target_key(target, &policy.metadata.namespace);
+            let (Some(key), Some(section)) = (key, target.section_name.as_deref()) else {
+                continue;
+            };
+            let own = self.listeners(&key, Some(section));
+            let mut others = self.listeners(&key, None);
+            others.retain(|other| {
+                other.name != section
+                    && other.protocol == "TLS"
+                    && own.iter().any(|own| own.protocol == "TLS" && own.port == other.port)
+            });
+            for (index, limit) in policy.spec.connection.accept_limits.iter().enumerate() {
+                let is_limited = |listener: &Listener| {
+                    let mut policies = self.client_policies(policy, &key, &listener.name);
+                    policies.any(|policy| policy.spec.connection.accept_limits.contains(limit))
+                };
+                warnings.extend(others.iter().find(|other| !is_limited(other)).map(|other| {
+                    format!(
+                        "spec.connection.acceptLimits[{index}] has no effect on port {} of {key}: listener {:?} shares that port, and \
+                         needs the same limit",
+                        other.port, other.name
+                    )
+                }));
+            }
+        }
+        warnings
+    }
+
+    /// The ClientTrafficPolicies that target a listener once `written` is stored.
+    fn client_policies<'a>(
+        &'a self,
+        written: &'a ClientTrafficPolicy,
+        owner: &'a ObjectKey,
+        listener: &'a str,
+    ) -> impl Iterator<Item = &'a ClientTrafficPolicy> {
+        let stored = self.state.index.policies_of_target.iter_of(owner);
+        let objects = (stored.filter_map(|policy| self.get(&policy.key))).chain(self.together.iter().copied());
+        let others = objects.filter_map(|object| match object {
+            Object::ClientTrafficPolicy(policy) if policy.metadata.name != written.metadata.name => Some(&**policy),
+            _ => None,
+        });
+        others.chain([written]).filter(move |policy| {
+            policy.spec.target_refs.iter().any(|target| {
+                target_key(target, &policy.metadata.namespace).as_ref() == Some(owner)
+                    && target.section_name.as_deref().is_none_or(|section| section == listener)
+            })
+        })
     }
 
     /// Fields of a policy that are for a protocol which none of its listeners has.

@@ -284,3 +284,25 @@ fn objects_are_bounded() {
     world.delete(Kind::Service, "default", "last");
     world.create(service("again", 80));
 }
+
+#[test]
+fn accept_limit_on_part_of_a_tls_port_gets_a_warning() {
+    let listener = |name: &str| json!({"name": name, "protocol": "TLS", "port": 443, "hostname": format!("{name}.example"), "tls": {"mode": "Passthrough"}});
+    let policy = |section: &str| {
+        json!({
+            "apiVersion": "guideway.dev/v1alpha1", "kind": "ClientTrafficPolicy",
+            "metadata": {"name": section, "namespace": "default"},
+            "spec": {
+                "targetRefs": [{"group": "gateway.networking.k8s.io", "kind": "Gateway", "name": "edge", "sectionName": section}],
+                "connection": {"acceptLimits": [{"name": "all", "connections": 5}]},
+            },
+        })
+    };
+    let mut world = World::new();
+    world.create(gateway("edge", json!([listener("a"), listener("b")])));
+    let [one, other] = ["a", "b"].map(|section| object(policy(section)));
+    assert!(world.state.warnings_for(&one, &[])[0].contains(r#"listener "b" shares that port"#));
+    assert_eq!(world.state.warnings_for(&one, &[&one, &other]), [""; 0]);
+    world.create(policy("b"));
+    assert_eq!(world.state.warnings_for(&one, &[]), [""; 0]);
+}
