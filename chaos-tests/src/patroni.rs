@@ -126,14 +126,14 @@ impl Patroni {
         format!("patronictl -c {} switchover --candidate pg{to} --force", file.display())
     }
 
-    /// Runs `psql` against a server, until it has run its input or failed.
+    /// Runs `psql` against a server, until it has run its input or failed. Only keepalives end its wait for a proxy that has lost power.
     pub fn psql(server: SocketAddr, input: &str) -> Result<String, String> {
         let mut client = std::process::Command::new(postgres::newest_binaries().join("psql"));
         client.args([
             "-XqAt",
             "-v",
             "ON_ERROR_STOP=1",
-            &format!("postgresql://postgres@{server}/postgres"),
+            &format!("postgresql://postgres@{server}/postgres?keepalives_idle=10&keepalives_interval=2"),
         ]);
         program::run_with(&mut client, input)
     }

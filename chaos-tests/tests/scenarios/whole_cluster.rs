@@ -12,7 +12,8 @@ use crate::{
 
 #[test]
 fn clients_of_the_api() {
-    Scenario::on(Cluster::start())
+    // A stalled machine must not mark a node DOWN: that changes the addresses, and so the version, of each Gateway.
+    Scenario::on(Cluster::start_with(&["raft.liveness_timeout=\"10s\""]))
         // It counts the objects.
         .alone(kubectl::kubectl_applies_changes_and_deletes)
         .alone(steady_state::new_sessions_write_no_log_entry)

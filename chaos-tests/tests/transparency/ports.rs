@@ -1,6 +1,7 @@
 //! The ports of NAT and of listeners.
 
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 use guideway_chaos_tests::lab::route::{Mode, Route};
 use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site};
@@ -18,6 +19,8 @@ const SESSIONS: usize = 3 * PORTS as usize;
 /// At these rates the ports would run out if connections kept them for their linger, or queries for the idle timeout.
 const REQUEST_RATE: u32 = 900;
 const QUERY_RATE: u32 = 500;
+/// If a busy machine takes longer for the requests, lingers end in time and no port needs to be reclaimed.
+const RECLAIMS_WITHIN: Duration = Duration::from_secs(12);
 
 pub(crate) fn short_sessions_outlast_the_nat_ports(site: &mut Site) {
     let (clients, host, address) = (
@@ -52,16 +55,18 @@ pub(crate) fn short_sessions_outlast_the_nat_ports(site: &mut Site) {
             .must(OUTSIDE, "nstat --ignore --noupdate --zeros TcpExtTCPSynRetrans")
     };
     let (before, at) = (retransmitted(), |port| SocketAddr::new(address, port));
+    let began = Instant::now();
     std::thread::scope(|scope| {
         let requests = scope.spawn(|| churn::request(at(80), &clients, SESSIONS, REQUEST_RATE));
         let lost = churn::query(at(53), &clients, SESSIONS / 2, QUERY_RATE);
         assert_eq!(lost.ok(), Some(0));
         requests.join().expect("no panic").expect("every request is answered");
     });
-    assert_eq!(retransmitted(), before);
-    for metric in ["nat_ports_reclaimed", "time_wait_resets"] {
-        site.wait_sample(&NODES, &format!("guideway_forwarding_{metric}_total"), &[], 100.0);
+    if began.elapsed() < RECLAIMS_WITHIN {
+        site.wait_sample(&NODES, "guideway_forwarding_nat_ports_reclaimed_total", &[], 100.0);
     }
+    assert_eq!(retransmitted(), before);
+    site.wait_sample(&NODES, "guideway_forwarding_time_wait_resets_total", &[], 100.0);
     assert_eq!(
         site.sample(&NODES, "guideway_forwarding_nat_ports_exhausted_total", &[]),
         0.0

@@ -143,10 +143,12 @@ pub(crate) fn power_cut_is_reported_and_leaves_no_session_behind(site: &mut Site
         "{messages:?}"
     );
 
-    assert_nothing_is_left(site, &routes[0], &mut connections[..5]);
+    let status = assert_nothing_is_left(site, &routes[0], &mut connections[..5]);
+    assert!(status["history"]["incompleteSteps"].as_u64() > Some(0), "{status}");
 }
 
-fn assert_nothing_is_left(site: &Site, route: &Route, survivors: &mut [Connection]) {
+/// Returns the route's statistics, with the history of the last minute.
+fn assert_nothing_is_left(site: &Site, route: &Route, survivors: &mut [Connection]) -> Value {
     wait::until("only the connections that exist are listed", || {
         let sessions = site.lab.api(1).list(&format!("{OWN}/sessions"), 500)?;
         (sessions.len() == survivors.len())
@@ -157,10 +159,8 @@ fn assert_nothing_is_left(site: &Site, route: &Route, survivors: &mut [Connectio
         .iter_mut()
         .for_each(|connection| connection.assert_echoes(100));
     let status = stats(site, route, None, "history=1m").expect("statistics");
-    assert!(
-        status["total"]["errors"] == 0 && status["history"]["incompleteSteps"].as_u64() > Some(0),
-        "{status}"
-    );
+    assert_eq!(status["total"]["errors"], 0, "{status}");
     site.wait_for_status(&format!("node {}: NodeLost", lab::name(VICTIM)), true);
     assert!(site.lab.guideway(1, "status --check").is_err());
+    status
 }

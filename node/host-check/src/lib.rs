@@ -51,7 +51,7 @@ impl Report {
     }
 
     /// # Errors
-    /// A check has the verdict [`Verdict::Change`].
+    /// A check asks for a change.
     pub fn result(&self) -> Result<(), HostError> {
         let wrong = self.items.iter().filter(|item| item.verdict == Verdict::Change);
         match wrong.count() {
