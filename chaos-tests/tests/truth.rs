@@ -315,7 +315,7 @@ pub(crate) fn wrong_reports_are_caught(site: &Site) {
     }
     let mut late = closed.clone();
     late["status"]["durationMilliseconds"] = json!(began.elapsed().expect("a value").as_millis() + 100);
-    assert!(truth::overlong(&clients, &vec![late; 20], None).is_some());
+    assert!(truth::overlong(&clients, &vec![late; 20]).is_some());
 
     let record = clients[&client].clone().expect("a value");
     let changed = |change: &dyn Fn(&mut Record)| {

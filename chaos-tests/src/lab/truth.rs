@@ -121,17 +121,11 @@ pub fn misreported(clients: &Clients, closed: &[Value], last_kill: Option<System
         .collect()
 }
 
-/// The violation, if most complete connections are reported as longer than their clients had them open. A node that has started
-/// since `last_kill` knows when the earlier connections began only to within the delay of its request for their flows.
-pub fn overlong(clients: &Clients, closed: &[Value], last_kill: Option<SystemTime>) -> Option<String> {
+/// The violation, if most complete connections are reported as longer than their clients had them open.
+pub fn overlong(clients: &Clients, closed: &[Value]) -> Option<String> {
     let excess = |(session, client): (&Value, &Record)| {
         let open = client.closed?.duration_since(client.opened).ok()?;
-        let allowance = if last_kill >= Some(client.opened) {
-            CLOCK_LAG
-        } else {
-            Duration::ZERO
-        };
-        Some(duration(session).saturating_sub(open + allowance))
+        Some(duration(session).saturating_sub(open))
     };
     let mut excesses = Vec::from_iter(completed(clients, closed).filter_map(excess));
     excesses.sort_unstable();
@@ -166,7 +160,7 @@ pub fn mispredicted(clients: &Clients, forecast: &Forecast) -> Vec<String> {
     wrong.map(|session| format!("wrong survival: {session}")).collect()
 }
 
-/// The ports whose latest clients have all failed, for [`OUTAGE`] or longer. `records` are in order.
+/// The ports whose latest clients have all failed, for `OUTAGE` or longer. `records` are in order.
 pub fn failing_ports(records: &[Record]) -> BTreeSet<u16> {
     let mut outages = BTreeMap::<u16, (SystemTime, SystemTime)>::new();
     for record in records {
@@ -230,7 +224,7 @@ fn wrong_sessions(api: &Api, since: SystemTime, last_kill: Option<SystemTime>) -
     }
     let closed = wait::until("the closed sessions", || list("closedsessions"));
     let mut wrong = misreported(&clients, &closed, last_kill);
-    wrong.extend(overlong(&clients, &closed, last_kill));
+    wrong.extend(overlong(&clients, &closed));
     wrong
 }
 

@@ -17,6 +17,7 @@ mod listener_sources;
 mod listeners;
 mod local_endpoints;
 mod namespace_shares;
+mod peer_clock;
 mod peer_probes;
 mod peers;
 mod probes;

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 use aya::programs::{SchedClassifier, TcAttachType};
 use etherparse::TcpHeaderSlice;
 use guideway_forwarding::{Event, Reason};
+use guideway_plan::NodeId;
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::ClientSettings;
 use guideway_plan::resource::ForwardingMode;
@@ -201,6 +203,33 @@ fn a_stale_handshake_from_a_peer_fails_no_endpoint() {
             assert!(!new.events().contains(&Event::Closed(Reason::ConnectFailed)));
         }
     }
+}
+
+/// The first request of a restarted node waits for its connection to the peer.
+#[test]
+fn a_slow_request_for_the_snapshot_does_not_age_the_flows() {
+    const DELAY: Duration = Duration::from_secs(2);
+    let (client, vip, pool) = (client(true, 1), vip(true), pool(true, &[1], mode(ForwardingMode::Nat)));
+    let plan = plan(socket(true, Protocol::Tcp), pool, ClientSettings::default());
+    let start = |number| {
+        let node = Node::start(number, 4096);
+        node.apply(&plan);
+        node
+    };
+    let (old, peer, began) = (start(1), start(2), Instant::now());
+    connect(&old, client, vip);
+    old.wait_for(Event::Opened);
+    peer.pull_from(&old);
+
+    let new = start(1);
+    let pull = new.forwarder.pull(NodeId(2)).expect("the program is loaded");
+    #[expect(clippy::disallowed_methods, reason = "simulates a delay")]
+    std::thread::park_timeout(DELAY);
+    new.forwarder
+        .receive(&pull, peer.forwarder.answer(&pull.request).as_deref());
+    new.pull_from(&peer);
+    let age = until("the session is listed", || new.session(client)).age;
+    assert!(age < began.elapsed() + DELAY / 2, "{age:?}");
 }
 
 /// Node 2 never hears of the greeting, so the client ignores its first reset.

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use aya::maps::MapError;
 use guideway_plan::NodeId;
 
+use super::peer_clock::{Exchange, PeerClock};
 use super::peer_probes::{Path, PathState};
 use super::{Engine, Inputs, PeerProbes, Program, Routes, Running, now, number};
 use crate::abi::{self, Flow, Hop, MAX_PEERS, flag};
@@ -21,9 +22,6 @@ const LOST_AND_DOWN: i64 = SECOND;
 /// A peer's status is current for this long: three pulls, and less than the time after which the cluster marks it down.
 const CURRENT: i64 = 6 * SECOND / 10;
 
-/// NTP changes the rate of each clock by at most 500 ppm.
-const DRIFT_DIVISOR: i64 = 1000;
-
 /// Consecutive responses that report new records, of which none has arrived, after which that is a problem.
 const LOST_BATCHES: u32 = 5;
 
@@ -35,8 +33,7 @@ pub(super) struct Peer {
     /// Consecutive responses whose new records were all lost.
     lost_batches: u32,
     answered: Option<i64>,
-    /// A lower bound of this node's clock minus the peer's, and the peer's time at which it was set.
-    clock_offset: Option<(i64, i64)>,
+    clock: PeerClock,
     /// When its last probe arrived, by any path.
     probed: Option<i64>,
     /// Since when requests have failed.
@@ -49,15 +46,6 @@ pub(super) struct Peer {
 impl Peer {
     pub(super) fn start_over(&mut self) {
         (self.cursor, self.is_settled) = (None, false);
-    }
-
-    /// Returns what turns the peer's times into this node's. A lower bound makes a delayed flow look older, never newer than its
-    /// successor. A request gives a poor one if the peer has held it, so the best one is kept, less what the clocks can drift.
-    fn update_clock_offset(&mut self, asked: i64, peer_time: i64) -> i64 {
-        let earlier = (self.clock_offset).map(|(offset, at)| offset - (peer_time - at).abs() / DRIFT_DIVISOR);
-        let offset = (asked - peer_time).max(earlier.unwrap_or(i64::MIN));
-        self.clock_offset = Some((offset, peer_time));
-        offset
     }
 
     /// A process that has stood by could not ask, so the peer's silence means nothing.
@@ -283,7 +271,7 @@ impl Engine {
         Some(stream::with_labels(response, &labels.unwrap_or_default()))
     }
 
-    /// Takes the response to a request that was sent at `asked`; `None` if it failed. Returns whether the peer has more.
+    /// Takes the response to a request that was sent at `asked`; `None` if it failed. Returns whether to ask again at once.
     pub(crate) fn receive(&mut self, node: NodeId, (session, asked): (u64, i64), response: Option<&[u8]>) -> bool {
         let Some(running) = self
             .running
@@ -303,6 +291,16 @@ impl Engine {
         };
         peer.failing = None;
         let session_of = |cursor: Option<Cursor>| cursor.map(|cursor| cursor.session);
+        let Some(offset) = peer.clock.offset(Exchange {
+            session: session_of(header.next),
+            asked,
+            peer_time: header.now,
+            received: now(),
+            has_flows: !flows.is_empty(),
+        }) else {
+            // The cursor stays, so the next response has the same flows.
+            return true;
+        };
         let is_new_session = session_of(peer.cursor) != session_of(header.next);
         if !is_new_session && peer.cursor.is_some() && header.floor > peer.floor {
             let window = running.program.kernel.windows.get(&number(node), 0);
@@ -318,8 +316,6 @@ impl Engine {
         let written = running.program.program_sender(node, peer, is_new_session);
         running.program.has_failed |= written.is_err();
         running.flows.handovers.expect(labels.unwrap_or_default());
-        peer.clock_offset.take_if(|_| is_new_session);
-        let offset = peer.update_clock_offset(asked, header.now);
         let own = Some(number(self.inputs.config.node));
         let repairs = running.flows.merge(&mut running.program, &flows, offset, own);
         self.metrics.repairs.increment(repairs);
@@ -434,17 +430,4 @@ impl Program {
 
 pub(super) fn is_open(flow: &Flow) -> bool {
     flow.has(flag::USED) && !flow.has(flag::CLOSED | flag::UNLINKED)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn held_request_does_not_age_a_peers_flows() {
-        let (mut peer, offset) = (Peer::default(), 7 * SECOND);
-        assert_eq!(peer.update_clock_offset(10 * SECOND, 10 * SECOND - offset), offset);
-        let after_a_wait = peer.update_clock_offset(10 * SECOND, 11 * SECOND - offset);
-        assert_eq!(after_a_wait, offset - SECOND / 1000);
-    }
 }
