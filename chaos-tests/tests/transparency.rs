@@ -280,7 +280,7 @@ pub(crate) fn outages_of_ten_seconds_end_no_connection(site: &Site) {
     let count = cells.len();
     let [violations, failed] = run(cells, count);
     assert_eq!(violations, [""; 0]);
-    // A TLS listener gives its client five seconds for the ClientHello.
+    // With TCP's backoff, the first retransmission after the outage may come too late for the handshake timeout.
     assert!(failed.iter().all(|cell| cell.starts_with("Sni")), "{failed:#?}");
     let begun = site.lab.must(OUTSIDE, "nft list set inet outage begun");
     assert!(

@@ -27,7 +27,8 @@ pub struct Config {
     /// How long one endpoint may take to accept a connection, unless its policy says otherwise.
     pub connect_timeout: Duration,
     /// The timeout for the ClientHello, or for the whole handshake if TLS is terminated. It starts at the accept, which
-    /// is deferred until the first data or for one second.
+    /// is deferred until the first data or for one second. After a lost SYN-ACK, Linux needs just over 5 s to repeat a
+    /// lost ClientHello.
     pub handshake_timeout: Duration,
     /// A session without a byte either way for this long is closed (`idle_timeout`), unless the policy of its endpoint
     /// or listener says otherwise. TCP keepalive moves no byte. A session that is closed though its client was sending
@@ -82,7 +83,7 @@ impl Default for Config {
             data_address: None,
             source_addresses: Vec::new(),
             connect_timeout: Duration::from_secs(5),
-            handshake_timeout: Duration::from_secs(5),
+            handshake_timeout: Duration::from_secs(15),
             idle_timeout: Duration::from_secs(3600),
             udp_idle_timeout: Duration::from_secs(60),
             udp_max_flows: 1 << 20,

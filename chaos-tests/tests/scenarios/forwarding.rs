@@ -67,8 +67,7 @@ fn mode_auto() {
 
 #[test]
 fn transparency() {
-    // After a lost SYN-ACK, a client repeats a lost ClientHello only when the default timeout has passed.
-    let layout = Site::layout().patient().with("data.handshake_timeout", "\"1m\"");
+    let layout = Site::layout().patient();
     Scenario::on(Site::start_auto(Topology::Layer2, &Setup::unit(), &layout))
         .run(transparency::ports::short_sessions_outlast_the_nat_ports)
         .run(transparency::ports::rtp_range_is_forwarded)

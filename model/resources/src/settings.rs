@@ -25,7 +25,7 @@ pub use self::sources::SourceFilter;
 /// A listener's ClientTrafficPolicy settings. `None` falls back to the node's configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientSettings {
-    /// Time for a whole ClientHello, and in Terminate mode for the whole handshake. Default 5 s.
+    /// Time for a whole ClientHello, and in Terminate mode for the whole handshake. Default 15 s.
     pub handshake_timeout: Option<Duration>,
     /// Idle timeout of TCP sessions. Default 1 h.
     pub tcp_idle_timeout: Option<Duration>,

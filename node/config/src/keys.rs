@@ -202,7 +202,7 @@ pub(crate) const DATA_IDLE_TIMEOUT: Key = Key {
 
 pub(crate) const DATA_HANDSHAKE_TIMEOUT: Key = Key {
     name: "data.handshake_timeout",
-    default: Some("\"5s\""),
+    default: Some("\"15s\""),
     rule: "a duration such as \"500ms\" or \"5s\", from 1ms to 10m",
     meaning: "Timeout for the ClientHello on a TLS listener, or for the whole handshake where TLS is terminated; a \
         policy can override it. It starts at the client's first byte, or after one second without data.",

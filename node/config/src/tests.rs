@@ -19,6 +19,7 @@ fn only_name_is_required() {
     assert_eq!(config.data.address, None);
     assert_eq!(config.certificate_life, Duration::from_secs(90 * 24 * 3600));
     assert_eq!(config.data.connect_timeout, Duration::from_secs(5));
+    assert_eq!(config.data.handshake_timeout, Duration::from_secs(15));
     assert_eq!(config.store.snapshot_log_bytes, 64 << 20);
     assert!(config.data.threads.get() >= 1);
 }

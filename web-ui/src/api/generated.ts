@@ -2564,7 +2564,7 @@ export interface components {
         };
         /** @description Timeouts of listeners of protocol TLS. */
         "dev.guideway.v1alpha1.ClientTlsTimeout": {
-            /** @description Timeout for the complete ClientHello, and in Terminate mode for the whole handshake. Default 5s. */
+            /** @description Timeout for the complete ClientHello, and in Terminate mode for the whole handshake. Default 15s. */
             handshakeTimeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
         };
         /** @description Source address ACL. */

@@ -115,7 +115,7 @@ pub struct ClientTcpTimeout {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClientTlsTimeout {
-    /// Timeout for the complete ClientHello, and in Terminate mode for the whole handshake. Default 5s.
+    /// Timeout for the complete ClientHello, and in Terminate mode for the whole handshake. Default 15s.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub handshake_timeout: Option<GatewayDuration>,
 }
