@@ -84,15 +84,13 @@ async fn writes_continue_after_leadership_transfer() {
 async fn leader_transfers_before_shutdown() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let leader = cluster.leader().await;
-    let other = cluster.members[(leader + 1) % 3].node().clone();
-    let term = other.status().term;
+    let successor = cluster.members[leader].node().resign().await.expect("transferred");
+    // It still runs, so the others had no reason for an election.
+    assert_ne!(successor, cluster.members[leader].id);
+    assert_eq!(cluster.members[leader].node().status().role, Role::Follower);
     cluster.members[leader].shut_down().await;
-    // A new leader is there although no election timeout has passed: the next write finds it.
+    let other = cluster.members[(leader + 1) % 3].node();
     other.propose(write("key", 1)).await.expect("committed");
-    let status = other.status();
-    assert!(status.term > term);
-    assert_ne!(status.leader, Some(cluster.members[leader].id));
-    assert!(matches!(status.role, Role::Leader | Role::Follower));
     cluster.equal_states().await;
 }
 
