@@ -36,7 +36,6 @@ mod trace;
 mod writers;
 
 pub use blackout::blackouts;
-pub use detour::close_some;
 pub use oracle::writes::Writes;
 pub use report::{Report, Verdict};
 pub use run::{record, replay, run};

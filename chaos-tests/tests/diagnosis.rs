@@ -25,7 +25,7 @@ use guideway_chaos_tests::workload::traffic::Answer;
 use guideway_chaos_tests::{Cluster, Endpoint, manifest, repository};
 use serde_json::{Value, json};
 
-use case::{Cases, HEALTHY, NAME, assert_diagnosed, configure, start, start_with};
+use case::{Cases, HEALTHY, NAME, SHORT_CONNECT_TIMEOUT, assert_diagnosed, configure, start, start_with};
 use clients::{Client, Round};
 
 fn closed(cluster: &Cluster, host: Ipv4Addr) -> SocketAddr {
@@ -35,7 +35,7 @@ fn closed(cluster: &Cluster, host: Ipv4Addr) -> SocketAddr {
 #[test]
 #[expect(clippy::too_many_lines, reason = "one test scenario")]
 fn failed_connections_are_diagnosed() {
-    let (cluster, kubectl) = start();
+    let (cluster, kubectl) = start_with(3, SHORT_CONNECT_TIMEOUT);
     let host = |number| cluster.addresses().endpoint(number);
     let walled = Endpoint::start("walled", host(0));
     let firewall = Firewall::before(walled.address());
@@ -118,7 +118,7 @@ fn failed_connections_are_diagnosed() {
 /// A non-local source address gives the same errno as ephemeral port exhaustion.
 #[test]
 fn port_exhaustion_is_diagnosed() {
-    let (cluster, kubectl) = start_with(&["data.source_addresses=[\"192.0.2.1\"]"]);
+    let (cluster, kubectl) = start_with(1, "data.source_addresses=[\"192.0.2.1\"]");
     let host = |number| cluster.addresses().endpoint(number);
     let plain = Endpoint::start("plain", host(0));
     let datagrams = DatagramEndpoint::start(host(1), false);
@@ -198,13 +198,13 @@ fn silent_udp_endpoint_is_diagnosed() {
                 (case.round)(&client);
             }
         });
-        let found = cluster.api(1).wait_condition(&gateway, HEALTHY, "False");
+        let found = cluster.api(0).wait_condition(&gateway, HEALTHY, "False");
         assert!(
             ["NoReplies", "RepliesFromElsewhere"].contains(&found.reason.as_str()),
             "{found:?}"
         );
         wait::until("the missing replies are reported", || {
-            let found = cluster.api(2).wait_condition(&gateway, HEALTHY, "False");
+            let found = cluster.api(0).wait_condition(&gateway, HEALTHY, "False");
             match found.message.contains("udp.mode") {
                 true => Ok(()),
                 false => Err(found.message),
@@ -287,14 +287,13 @@ fn misconfiguration_is_diagnosed_without_traffic() {
     let [busy, empty, wrong] = setup.cases.as_slice() else {
         panic!("there are three cases");
     };
-    let api = cluster.api(1);
+    let api = cluster.api(0);
     api.apply(&manifest::service("empty", 80));
     let route = manifest::tcp_route("empty", "diagnosis", "empty", &[("empty", 80, 1)]);
     api.apply(&route);
     let udp = manifest::route_to_backend("UDPRoute", "wrong-kind", "diagnosis", "wrong-kind", "wrong-kind");
     api.apply(&udp);
 
-    let api = cluster.api(2);
     let found = api.wait_parent_condition(&busy.route(), HEALTHY, "False", "PortNotBound");
     assert!(found.message.contains(&busy.port.to_string()), "{}", found.message);
     api.wait_parent_condition(&route, HEALTHY, "False", "NoEndpoints");

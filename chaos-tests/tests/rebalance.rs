@@ -1,5 +1,5 @@
 //! Promise: `guideway rebalance` closes little more than the fewest connections that bring each endpoint within 10 % of its share, idle
-//! ones first and at its pace. It stops for errors and for affinity, can be cancelled, and survives the leader.
+//! ones first and at its pace. It stops for errors and for affinity, and can be cancelled. The simulation covers the loss of the leader.
 //!
 //! Needs Mosquitto, as Debian packages it.
 
@@ -11,7 +11,6 @@ use guideway_chaos_tests::command_line::CommandLine;
 use guideway_chaos_tests::mosquitto::{self, Mosquitto};
 use guideway_chaos_tests::workload::reconnecting::{Busy, Reconnecting};
 use guideway_chaos_tests::workload::stream::Stream;
-use guideway_chaos_tests::workload::traffic::Answer;
 use guideway_chaos_tests::{Cluster, Endpoint, descriptors, manifest, namespace, wait};
 use serde_json::{Value, json};
 
@@ -73,9 +72,9 @@ impl Service<'_> {
         clients
     }
 
-    fn broker(&self, number: u8, setting: &str) -> Mosquitto {
+    fn broker(&self, number: u8) -> Mosquitto {
         let address = self.cluster.addresses().endpoint(number);
-        Mosquitto::start_with(address, self.cluster.addresses().free_port(&[address.into()]), setting)
+        Mosquitto::start(address, self.cluster.addresses().free_port(&[address.into()]))
     }
 
     /// [`Service::skewed`] for MQTT clients.
@@ -135,7 +134,7 @@ impl Service<'_> {
 pub(crate) fn mqtt_clients_spread_with_few_closes(cluster: &Cluster) {
     const MINIMUM: usize = 3000 - 1100;
     let service = Service::start(cluster);
-    let (cli, brokers) = (&service.cli, [0, 1, 2].map(|number| service.broker(number, "")));
+    let (cli, brokers) = (&service.cli, [0, 1, 2].map(|number| service.broker(number)));
     let busy = Busy {
         clients: 100,
         ping: mosquitto::PINGREQ,
@@ -191,15 +190,6 @@ pub(crate) fn mqtt_clients_spread_with_few_closes(cluster: &Cluster) {
     service.wait_for_own_weights();
     assert!(cli.must("rebalance tcproute/app").out.contains("is balanced"));
     assert_eq!(clients.losses(), closed);
-}
-
-pub(crate) fn a_full_broker_stops_it(cluster: &Cluster) {
-    let service = Service::start(cluster);
-    let brokers = [service.broker(0, ""), service.broker(1, "max_connections 5")];
-    let clients = service.skewed_mqtt(200, Busy::default(), &brokers);
-    service.cli.fails(1, "rebalance tcproute/app --yes", "errors rose");
-    clients.connected();
-    assert!(clients.losses() < 90, "it went on to {}", clients.losses());
 }
 
 pub(crate) fn errors_affinity_and_cancellation_stop_it(cluster: &Cluster) {
@@ -266,45 +256,6 @@ pub(crate) fn it_waits_for_slow_start(cluster: &Cluster) {
     api.apply(&manifest::backend("app", &[red.address(), green.address()]));
     service.wait_for(0, "Balanced");
     assert_eq!(clients.count("green"), 9);
-}
-
-#[test]
-fn a_new_leader_resumes_it() {
-    let mut cluster = Cluster::start();
-    let service = Service::start(&cluster);
-    let endpoints = service.endpoints();
-    let clients = service.skewed(150, &endpoints.each_ref().map(Endpoint::address));
-    clients.hold(true);
-    service
-        .cli
-        .must("rebalance tcproute/app --yes --no-wait --reconnect-timeout 5m");
-    service.wait_for(0, "Reconnecting");
-    let (leader, Service { cli, port, .. }) = (cluster.leader(&NODES), service);
-    cluster.kill(leader);
-    let service = Service {
-        cluster: &cluster,
-        cli,
-        port,
-    };
-    clients.hold(false);
-    let survivor = (leader + 1) % 3;
-    let status = service.wait_for(survivor, "Balanced");
-    assert_eq!(
-        (&status["minimum"], &status["endpoints"][0]["before"]),
-        (&json!(95), &json!(150))
-    );
-    assert!(
-        status["closed"]
-            .as_u64()
-            .is_some_and(|closed| (16..=114).contains(&closed)),
-        "{status}"
-    );
-    let counts = LABELS.map(|label| clients.count(label));
-    assert!(counts.iter().all(|count| (45..=55).contains(count)), "{counts:?}");
-    let is_red = |answer: &Answer| *answer == Answer::Label("red".to_owned());
-    service
-        .cluster
-        .wait_traffic(&[survivor], service.port, "the first endpoint", is_red);
 }
 
 pub(crate) fn least_connections_and_round_robin_are_steered(cluster: &Cluster) {

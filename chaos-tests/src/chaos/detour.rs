@@ -16,7 +16,7 @@ const PER_SECOND: usize = 60;
 ///
 /// # Panics
 /// If flows get no reply, or the drain moves none.
-pub fn close_some(cluster: &Cluster, mesh: &mut Mesh, ways: &[usize], endpoint: usize) -> (Value, Round) {
+pub(super) fn close_some(cluster: &Cluster, mesh: &mut Mesh, ways: &[usize], endpoint: usize) -> (Value, Round) {
     let label = mesh.endpoints[endpoint].label().to_owned();
     let mut all = mesh.ask_through(cluster, ways, None);
     let flows = mesh.homes().filter(|(_, _, home)| *home == label).count();

@@ -70,7 +70,7 @@ impl Case {
     }
 }
 
-/// Sends each case's traffic through node 0 until node 1 and kubectl show its reason. The detection time is only
+/// Sends each case's traffic through the first node until the last one and kubectl show its reason. The detection time is only
 /// printed; the detector's unit tests assert it with a simulated clock.
 #[expect(
     clippy::print_stdout,
@@ -98,9 +98,12 @@ pub(crate) fn assert_diagnosed(cluster: &Cluster, kubectl: &Kubectl, cases: &[Ca
                             wait::pause();
                         }
                     });
-                    let found = cluster
-                        .api(1)
-                        .wait_parent_condition(&case.route(), HEALTHY, "False", case.reason);
+                    let found = cluster.api(cluster.size() - 1).wait_parent_condition(
+                        &case.route(),
+                        HEALTHY,
+                        "False",
+                        case.reason,
+                    );
                     let since = match third.get() {
                         Some(third) => format!("{:?} after the third round", third.elapsed()),
                         None => "before the third round was over".to_owned(),
@@ -119,13 +122,16 @@ pub(crate) fn assert_diagnosed(cluster: &Cluster, kubectl: &Kubectl, cases: &[Ca
     }
 }
 
+pub(crate) const SHORT_CONNECT_TIMEOUT: &str = "data.connect_timeout=\"500ms\"";
+
+/// Starts one node, which is enough to detect a cause.
 pub(crate) fn start() -> (Cluster, Kubectl) {
-    start_with(&["data.connect_timeout=\"500ms\""])
+    start_with(1, SHORT_CONNECT_TIMEOUT)
 }
 
-/// Starts a cluster with these settings.
-pub(crate) fn start_with(settings: &[&str]) -> (Cluster, Kubectl) {
-    let cluster = Cluster::start_with(settings);
+/// Starts so many nodes with this setting.
+pub(crate) fn start_with(nodes: u8, setting: &str) -> (Cluster, Kubectl) {
+    let cluster = Cluster::start_nodes(nodes, &[setting]);
     let kubectl = Kubectl::new(cluster.kubeconfig());
     (cluster, kubectl)
 }

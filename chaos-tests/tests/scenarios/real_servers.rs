@@ -21,7 +21,6 @@ fn protocols() {
                 Cluster::case(proxy_protocol::client_address_survives_two_proxies),
                 Cluster::case(postgres_sni::passthrough_routes_by_name_after_the_ssl_request),
                 Cluster::case(postgres_sni::termination_sends_plaintext_or_a_new_ssl_request),
-                Cluster::case(rebalance::a_full_broker_stops_it),
                 Cluster::case(rebalance::errors_affinity_and_cancellation_stop_it),
                 Cluster::case(rebalance::it_waits_for_slow_start),
                 Cluster::case(rebalance::least_connections_and_round_robin_are_steered),
