@@ -1,6 +1,6 @@
 # Start with `make demo` or `make test`. The targets are implemented in scripts/.
 
-.PHONY: demo demo-lab ui docs package image check test test-long test-kernels test-arm64 test-kubernetes bench-kubernetes test-upgrade test-ansible test-keycloak soak chaos simulate bench bench-micro bench-auto bench-bans bench-failover bench-upgrade conformance generate deny
+.PHONY: demo demo-lab ui docs package image check test lint test-lab test-all test-long test-kernels test-arm64 test-kubernetes bench-kubernetes test-upgrade test-ansible test-keycloak soak chaos simulate bench bench-micro bench-auto bench-bans bench-failover bench-upgrade conformance generate deny
 
 demo: ## Build, then start three nodes on 127.0.0.1-3 with demo endpoints, traffic and the dashboard
 	@scripts/demo.sh
@@ -24,31 +24,40 @@ image: ## Build an OCI image archive in target/package (docs/start/containers.md
 check: ## Format, lints and unit tests: the quick check before a commit
 	@scripts/check.sh
 
-test: ## Install what the tests need, and run all but the long ones
+test: ## Run the tests that need neither root nor a system package; takes FILTER (docs/development/tests.md)
 	@scripts/test.sh
 
-test-long: ## As root: the slow tests in scripts/long-tests.txt, and rustdoc
-	@scripts/test-long.sh
+lint: ## Check formats, lints, types, generated files and the manual; installs its linters
+	@scripts/lint.sh
+
+test-lab: ## As root: the gate, with real servers in network namespaces; FILTER selects other tests instead
+	@scripts/test-lab.sh
+
+test-all: ## As root: every test, in parts of at most 20 minutes; takes PART
+	@scripts/test-all.sh
+
+test-long: ## As root: the parts of test-all with the slow tests, and rustdoc
+	@PART='crates failover dashboard rest' scripts/test-all.sh
 
 test-kernels: ## As root: NIC drivers, bonds and bad links under Debian's kernels in QEMU; takes FILTER (docs/development/kernel-tests.md)
-	@scripts/test-kernels.sh
+	@PART='kernel-links kernel-features' scripts/test-all.sh
 
 test-arm64: ## As root: cross-build the packages, and run an arm64 node under QEMU beside native ones (docs/development/kernel-tests.md)
 	@scripts/test-arm64.sh
 
 test-kubernetes: ## As root: test against a real Kubernetes control plane, installed with micromamba
-	@scripts/test-kubernetes.sh
+	@PART=kubernetes scripts/test-all.sh
 
 test-upgrade: ## Upgrade a real cluster from each release, built from git or named by PREVIOUS; as root also in place
 	@scripts/test-upgrade.sh
 
 test-ansible: ## As root: lint the Ansible role, and run it against containers with systemd and SSH (docs/start/ansible.md)
-	@scripts/test.sh --prepare && deploy/ansible/tests/run.sh
+	@PART=ansible scripts/test-all.sh
 
 test-keycloak: ## Single sign-on against Keycloak, which Maven downloads; needs Java 17 (docs/tasks/sso.md)
 	@scripts/test-keycloak.sh
 
-soak: ## As root: the long versions of the tests; takes STEPS (scripts/soak.sh) and GUIDEWAY_SOAK_ROUNDS
+soak: ## As root: the long versions of the tests; takes STEPS (scripts/soak.sh)
 	@scripts/soak.sh
 
 chaos: ## As root: inject faults into a real cluster; takes SEED, MINUTES, SCENARIO and more (docs/development/correctness.md)
@@ -76,7 +85,7 @@ bench-upgrade: ## Measure how long an in-place upgrade pauses 5 000 connections 
 	@scripts/bench-upgrade.sh
 
 bench-kubernetes: ## As root: time an endpoint change from Kubernetes to all nodes; takes SERVICES, RUNS and GUIDEWAY_BINARY
-	@scripts/test-kubernetes.sh --bench
+	@scripts/bench-kubernetes.sh
 
 conformance: ## Run the Gateway API's conformance suite and write its report to docs/conformance
 	@scripts/conformance.sh --report

@@ -5,8 +5,8 @@ cd "$(dirname "$0")/.."
 
 scripts/prerequisites.sh >&2
 command -v dnsperf >/dev/null || {
-  echo 'besides the servers that make test installs, this needs: apt-get install -y --no-install-recommends dnsperf' >&2
+  echo 'besides the servers that make test-lab installs, this needs: apt-get install -y --no-install-recommends dnsperf' >&2
   exit 1
 }
-cargo build --locked --profile test --package guideway-node --package guideway-chaos-tests --bins >&2
+cargo build --locked --profile test --package guideway-node --package guideway-programs --bins >&2
 exec "${CARGO_TARGET_DIR:-target}/debug/transparency"

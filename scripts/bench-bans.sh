@@ -3,5 +3,5 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-cargo build --locked --profile test --package guideway-node --package guideway-chaos-tests --bins >&2
+cargo build --locked --profile test --package guideway-node --package guideway-programs --bins >&2
 exec "${CARGO_TARGET_DIR:-target}/debug/ban-cost"

@@ -5,6 +5,6 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 scripts/prerequisites.sh >&2
-cargo build --locked --profile test --package guideway-node --package guideway-chaos-tests --bins >&2
+cargo build --locked --profile test --package guideway-node --package guideway-programs --bins >&2
 read -ra groups <<<"${ONLY:-}"
 exec "${CARGO_TARGET_DIR:-target}/debug/failover" "${groups[@]}"

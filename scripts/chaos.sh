@@ -17,9 +17,10 @@ esac
 
 scripts/prerequisites.sh >&2
 if [[ -n ${LOAD:-} ]]; then
-  folder=release build=(--release --package guideway-node --package guideway-chaos-tests --package guideway-mutant --bins --locked)
+  folder=release build=(--release --package guideway-node --package guideway-programs --package guideway-mutant --bins --locked)
 else
   # With an example, the features are those of `make test`, so that the two share one build.
+  source scripts/test-build.sh
   folder=debug build=(--profile test --workspace --bins --example schemas --locked)
 fi
 cargo build "${build[@]}" >&2

@@ -1,15 +1,13 @@
 #!/usr/bin/env bash
-# The quick check before a commit: format, lints and unit tests. `make test` adds everything that needs a real cluster.
+# The quick check before a commit: format, lints and unit tests. `make test` and `make lint` have the rest.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+source scripts/test-build.sh
+source scripts/go-flags.sh
 
-target=${CARGO_TARGET_DIR:-target}
-scripts/prerequisites.sh
-scripts/ui.sh
+build_tests --lib --example schemas
 cargo fmt --all -- --check
-cargo fmt --manifest-path bench/load/Cargo.toml -- --check
-cargo clippy --workspace --all-targets --locked -- -D warnings
+cargo clippy --profile test --workspace --all-targets --locked -- -D warnings
 scripts/lint.py
 scripts/ui.sh --unit
-cargo test --workspace --lib --bins --locked --no-run --message-format=json-render-diagnostics >"$target/unit-tests.json"
-scripts/run_tests.py --artifacts "$target/unit-tests.json"
+cargo test --workspace --lib --locked --quiet

@@ -1,21 +1,21 @@
 #!/usr/bin/env bash
 # Runs the Gateway API's conformance suite against three nodes, as root: the suite uses ports below 1024. With --report
-# it also writes the report to docs/conformance/; with --only NAME it runs one test of the suite; with --built it takes
-# the binary as it is; with --prepare it only checks and builds the suite.
+# it also writes the report to docs/conformance/; with --only NAME it runs one test of the suite; with --prepare it only
+# checks and builds the suite, and with --prepared it compiles nothing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 report=
 only=
-built=
+prepared=
 prepare=
 while [[ $# -gt 0 ]]; do
   case $1 in
     --report) report=$PWD/docs/conformance && shift ;;
     --only) only=$2 && shift 2 ;;
-    --built) built=yes && shift ;;
-    --prepare) prepare=yes built=yes && shift ;;
-    *) echo "usage: $0 [--report] [--only NAME] [--built] [--prepare]" >&2 && exit 2 ;;
+    --prepared) prepared=yes && shift ;;
+    --prepare) prepare=yes && shift ;;
+    *) echo "usage: $0 [--report] [--only NAME] [--prepare] [--prepared]" >&2 && exit 2 ;;
   esac
 done
 if [[ $(id -u) -ne 0 ]]; then
@@ -23,8 +23,7 @@ if [[ $(id -u) -ne 0 ]]; then
   exit 1
 fi
 
-target=${CARGO_TARGET_DIR:-target}
-[[ $target == /* ]] || target=$PWD/$target
+source scripts/test-build.sh
 folder=$target/conformance
 log=$folder/suite.log
 # Suites of two checkouts can run at once: each has its own loopback networks.
@@ -33,23 +32,25 @@ version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -n 1)
 go=$(scripts/go.sh)
 source scripts/go-flags.sh
 
-[[ -n $built ]] || cargo build --profile test --package guideway-node --locked
+[[ -n $prepare$prepared ]] || build_tests --bin guideway --example schemas
 # The binaries stay, so that Go does not link them again after --prepare.
 rm -rf "$folder/nodes"
 mkdir -p "$folder"
 
 cd chaos-tests/conformance
-unformatted=$("$go" run cmd/gofmt -l .)
-if [[ -n $unformatted ]]; then
-  printf 'not formatted by gofmt: chaos-tests/conformance/%s\n' $unformatted >&2
-  exit 1
+if [[ -z $prepared ]]; then
+  unformatted=$("$go" run cmd/gofmt -l .)
+  if [[ -n $unformatted ]]; then
+    printf 'not formatted by gofmt: chaos-tests/conformance/%s\n' $unformatted >&2
+    exit 1
+  fi
+  "$go" vet ./...
+  "$go" build -o "$folder/echo" ./cmd/echo
+  "$go" test -vet=off -c -o "$folder/suite" .
+  [[ -n $report ]] && export GUIDEWAY_WRITE_PAGE=1
+  timeout 300 "$go" test -vet=off -count=1 ./internal/... | grep -v 'no test files'
 fi
-"$go" vet ./...
-"$go" build -o "$folder/echo" ./cmd/echo
-"$go" test -vet=off -c -o "$folder/suite" .
 [[ -z $prepare ]] || exit 0
-[[ -n $report ]] && export GUIDEWAY_WRITE_PAGE=1
-timeout 300 "$go" test -vet=off -count=1 ./internal/... | grep -v 'no test files'
 
 # The log is long; what failed is worth showing. The harness ends every process that it starts, also when it is ended.
 if timeout --kill-after=30 540 "$folder/suite" -test.v -test.timeout 530s \

@@ -23,15 +23,10 @@ if [[ -x $built ]] && recent_enough "$built"; then
   exit
 fi
 
-prefix=$(dirname "$built")/kubernetes-client
-if ! recent_enough "$prefix/bin/kubectl" && command -v micromamba >/dev/null; then
-  micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge kubernetes-client=1.32.3 >&2 ||
-    echo 'micromamba could not install kubectl; building it instead' >&2
-fi
-if recent_enough "$prefix/bin/kubectl"; then
-  echo "$prefix/bin/kubectl"
+if scripts/conda.sh kubectl kubernetes-client=1.32.3; then
   exit
 fi
+echo 'kubectl could not be installed from conda-forge; building it instead' >&2
 
 if ! go=$(scripts/go.sh); then
   cat >&2 <<EOF

@@ -1,72 +1,34 @@
 # shellcheck shell=bash
-# Named steps for scripts/test.sh, in the foreground or the background, with their seconds. A step that fails ends the script.
+# Runs named steps, such as the parts of `make test-all`, and prints the result and time of each.
 
-step_lines=()
-declare -A step_pids=() step_logs=()
-step_directory=$(mktemp -d)
-
-# Each background step is a process group, so that nothing of it outlives the script.
-end_steps() {
-  local pid
-  for pid in "${step_pids[@]}"; do
-    kill -- "-$pid" 2>/dev/null || true
+# check_steps VARIABLE PREFIX ALL_NAMES NAME...: exits unless each name has a function PREFIX_NAME.
+check_steps() {
+  local name
+  for name in "${@:4}"; do
+    if ! declare -F "$2_${name//-/_}" >/dev/null; then
+      echo "$1 has the unknown name $name; choose from: $3" >&2
+      exit 2
+    fi
   done
-  rm -rf "$step_directory"
-}
-trap end_steps EXIT
-
-summary() {
-  printf '\nseconds per step (steps overlap):\n start  length\n'
-  printf '%s\n' "${step_lines[@]}" | sort --numeric-sort --stable
-  printf '%14d  in all\n' "$SECONDS"
 }
 
-# record NAME START END EXIT_CODE
-record() {
-  step_lines+=("$(printf '%6d %7d  %s' "$2" $(($3 - $2)) "$1")")
-  if [[ $4 -ne 0 ]]; then
-    summary
-    printf 'failed: %s\n' "$1" >&2
-    exit 1
-  fi
-}
-
-# step NAME COMMAND...: runs a step in this shell.
-step() {
-  local name=$1 began=$SECONDS code=0
-  printf '\n==> %s\n' "$name"
-  "${@:2}" || code=$?
-  record "$name" "$began" "$SECONDS" "$code"
-}
-
-# start NAME COMMAND...: runs a step in the background; its output waits for `finish`.
-start() {
-  local name=$1 began=$SECONDS log=$step_directory/${#step_logs[@]}
-  printf '\n==> %s: started in the background\n' "$name"
-  set -m
-  (
-    code=0
-    "${@:2}" || code=$?
-    echo "$began $SECONDS $code" >"$log.result"
-  ) </dev/null >"$log" 2>&1 &
-  set +m
-  step_pids[$name]=$!
-  step_logs[$name]=$log
-}
-
-# finish NAME: waits for a background step and prints its output.
-finish() {
-  local name=$1 log=${step_logs[$1]} began=$SECONDS ended=$SECONDS code=1
-  wait "${step_pids[$name]}" || true
-  unset "step_pids[$name]"
-  printf '\n==> %s\n' "$name"
-  cat "$log"
-  [[ ! -e $log.result ]] || read -r began ended code <"$log.result"
-  record "$name" "$began" "$ended" "$code"
-}
-
-# when_idle COMMAND...: lowers the priority of a background step, so that it takes only the time that others leave.
-when_idle() {
-  local shell=$BASHPID
-  renice --priority 19 --pid "$shell" >/dev/null && "$@"
+# run_steps PREFIX NAME...: a failed step does not stop the others.
+run_steps() {
+  local name began result results=() code=0
+  for name in "${@:2}"; do
+    printf '\n==> %s\n' "$name"
+    began=$SECONDS
+    # As part of a condition, a step would ignore its failures.
+    set +e
+    (
+      set -e
+      "$1_${name//-/_}"
+    )
+    # shellcheck disable=SC2181  # see above
+    if [[ $? -eq 0 ]]; then result=passed; else result=FAILED code=1; fi
+    set -e
+    results+=("$(printf '%-16s %s %6d s' "$name" "$result" $((SECONDS - began)))")
+  done
+  printf '%s\n' '' "${results[@]}"
+  return "$code"
 }

@@ -4,10 +4,10 @@
 # The in-place upgrade needs root; without root it is skipped, and the script exits with 3.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+source scripts/test-build.sh
 
-# Guideway 0.1.0, 0.2.0 and 0.3.0.
-releases=(745c933 f9c4fd3 b7adb87)
-target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
+# Guideway 0.1.0, 0.2.0, 0.3.0 and 0.4.0.
+releases=(745c933 f9c4fd3 b7adb87 02c1380)
 
 build_release() {
   local release=$1
@@ -18,12 +18,12 @@ build_release() {
     exit 1
   fi
   mkdir -p "$source"
-  git archive "$release" | tar --extract --directory "$source"
+  # The releases share their dependencies' build. Without new times, cargo would take another release's crates for these.
+  git archive "$release" | tar --extract --touch --directory "$source"
   # Unoptimised, which takes a third of the time and changes no format.
-  (cd "$source" && CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=false \
+  (cd "$source" && CARGO_TARGET_DIR=$target/previous/build CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=false \
     cargo build --package guideway-node --bin guideway --locked)
-  mv "$source/target/debug/guideway" "$source/guideway"
-  rm -rf "$source/target"
+  cp "$target/previous/build/debug/guideway" "$source/guideway"
 }
 
 upgrade_from() {
@@ -42,13 +42,11 @@ upgrade_from() {
   fi
 }
 
-scripts/prerequisites.sh
 if [[ -n ${PREVIOUS:-} && ! -x $PREVIOUS ]]; then
   echo "PREVIOUS=$PREVIOUS is not an executable file: name the guideway binary of the previous release" >&2
   exit 1
 fi
-# The same selection as `make test`, so that the two share one build.
-cargo build --profile test --workspace --bins --tests --example schemas --locked
+build_tests --bins --example schemas
 if [[ -n ${PREVIOUS:-} ]]; then
   upgrade_from "$(realpath "$PREVIOUS")"
 else

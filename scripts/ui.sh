@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Builds the dashboard into web-ui/dist, from where Cargo embeds it. Nothing is done if it is newer than its sources.
 # With --beside COMMAND..., a first build runs at the same time as that cargo command.
-# With --check it is checked too: types of the API, TypeScript, unit tests, size of a first load.
-# With --unit only TypeScript and the unit tests are checked; with --install only the packages are installed.
+# With --check it is checked too: types of the API, TypeScript, size of a first load.
+# With --test the unit tests run, and with --unit TypeScript is checked first; with --install only the packages are installed.
 # With --types the types of the API are written anew from target/debug/guideway.
 # With --e2e, after --check and a build of the binary, a browser is driven against a demo; what follows goes to Playwright.
 set -euo pipefail
@@ -68,13 +68,17 @@ case $mode in
   install
   npm run --silent types -- --check
   npm run --silent typecheck
-  npm run --silent test
   is_fresh || npm run --silent build
   npm run --silent size
   ;;
 --install)
   need_node
   install
+  ;;
+--test)
+  need_node
+  install
+  npm run --silent test
   ;;
 --unit)
   need_node
@@ -97,6 +101,6 @@ case $mode in
   PATH=$(dirname "$kubectl"):$PATH CHROMIUM=$chromium npm run --silent e2e -- "${@:2}"
   ;;
 *)
-  fail "$mode: must be --beside, --check, --install, --unit, --types, --e2e, or nothing"
+  fail "$mode: must be --beside, --check, --install, --test, --unit, --types, --e2e, or nothing"
   ;;
 esac

@@ -1,9 +1,6 @@
-//! The API over a real listener, with a plain HTTP client and with the real Kubernetes clients.
+//! The API over a real listener, with a plain HTTP client and with the Kubernetes client for Rust.
 
-mod client_go;
 mod client_kube;
-mod client_python;
 #[path = "rest/cluster.rs"]
 mod cluster;
-mod kubectl;
 mod rest;

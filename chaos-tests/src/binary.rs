@@ -17,7 +17,7 @@ pub fn mutant() -> PathBuf {
 
 /// The standalone echo server. Panics if it is not built.
 pub fn endpoint() -> PathBuf {
-    built("endpoint", "guideway-chaos-tests")
+    built("endpoint", "guideway-programs")
 }
 
 fn built(name: &str, package: &str) -> PathBuf {

@@ -14,7 +14,7 @@ pub fn find(name: &str) -> PathBuf {
         .chain(["/usr/sbin".into(), "/sbin".into()])
         .map(|folder| folder.join(name))
         .find(|candidate| candidate.is_file())
-        .unwrap_or_else(|| panic!("{name} is needed: `make test` as root installs it"))
+        .unwrap_or_else(|| panic!("{name} is needed: `make test-lab` installs it"))
 }
 
 /// `timeout 60 name`, so that a program that hangs fails the test.

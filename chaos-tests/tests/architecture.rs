@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use guideway_chaos_tests::repository::{self, Graph};
 
 /// Our crates that each of our crates may need directly.
-const MAY_SEE: [(&str, &[&str]); 38] = [
+const MAY_SEE: [(&str, &[&str]); 39] = [
     ("maglev", &[]),
     ("resources", &["maglev"]),
     ("plan", &["maglev", "resources"]),
@@ -102,6 +102,7 @@ const MAY_SEE: [(&str, &[&str]); 38] = [
     ),
     ("netns", &[]),
     ("chaos-tests", &["netns"]),
+    ("programs", &["chaos-tests"]),
     ("mutant", &["model", "node"]),
     (
         "released-api",

@@ -4,7 +4,7 @@
 //! send a byte at a time, or never finish a ClientHello or a PROXY header, and small datagrams request large replies.
 //! `GUIDEWAY_SOAK` selects three rounds. Latency is printed, not asserted. A second test is a SYN flood.
 //!
-//! Runs alone: it paces itself for an idle machine. Needs root, which drops packets, and the tools: nft.
+//! Needs root, which drops packets, and the tools: nft.
 //!
 //! The data plane's own tests check that the per-client table stays bounded.
 

@@ -6,6 +6,9 @@ use guideway_chaos_tests::repository::{self, Graph};
 
 const MOST_LINES: usize = 600;
 
+/// The end-to-end tests of `make test-lab`, beside those of the BPF program.
+const GATE_TESTS: usize = 13;
+
 /// A file over the limit says why in a line that contains this.
 const REASON: &str = "Longer than 600 lines because";
 
@@ -60,22 +63,44 @@ fn every_test_file_is_a_module_or_a_target() {
     let files = repository::files_with_extension("rs");
     for main in files.iter().filter(|path| path.ends_with("tests/main.rs")) {
         let directory = main.parent().expect("a directory");
-        let (modules, manifest) = (
-            repository::read(main),
-            repository::read(&directory.with_file_name("Cargo.toml")),
-        );
-        for file in files
-            .iter()
-            .filter(|file| file.parent() == Some(directory) && *file != main)
-        {
-            let name = file.file_stem().expect("a name").to_string_lossy();
+        let manifest = repository::read(&directory.with_file_name("Cargo.toml"));
+        let is_target = |name: &str| name == "main" || manifest.contains(&format!("[[test]]\nname = \"{name}\""));
+        let name_of = |file: &Path| file.file_stem().expect("a name").to_string_lossy().into_owned();
+        let siblings = files.iter().filter(|file| file.parent() == Some(directory));
+        let (targets, modules): (Vec<_>, Vec<_>) = siblings.partition(|file| is_target(&name_of(file)));
+        let declarations: String = targets.iter().map(|target| repository::read(target)).collect();
+        for file in modules {
+            let declaration = format!("mod {};", name_of(file));
             assert!(
-                modules.contains(&format!("mod {name};")) || manifest.contains(&format!("[[test]]\nname = \"{name}\"")),
-                "{} never runs: add `mod {name};` to {}",
+                declarations.contains(&declaration),
+                "{} never runs: add `{declaration}` to {}",
                 file.display(),
                 main.display()
             );
         }
+    }
+}
+
+/// nextest ignores a name that matches no test, so renaming a test would take it out of the gate.
+#[test]
+fn the_gate_is_short_and_its_tests_exist() {
+    let config = repository::read(Path::new(".config/nextest.toml"));
+    let (_, gate) = config.split_once("[profile.gate]").expect("the gate's profile");
+    let filter = gate.split("'''").nth(1).expect("a filter");
+    let names = Vec::from_iter(filter.split("test(=").skip(1).filter_map(|rest| rest.split(')').next()));
+    assert!(
+        (1..=GATE_TESTS).contains(&names.len()),
+        "the gate has {} tests; a new one replaces an old one",
+        names.len()
+    );
+    for name in names {
+        let (module, function) = name.rsplit_once("::").expect("a module and a function");
+        let file = format!("chaos-tests/tests/{}.rs", module.replace("::", "/"));
+        let source = repository::read(Path::new(&file));
+        assert!(
+            source.contains(&format!("#[test]\nfn {function}()")),
+            "{file} has no test {function}"
+        );
     }
 }
 

@@ -1,7 +1,7 @@
 //! Promise: the package works on Debian's kernels. A PostgreSQL transaction survives the power cut of a node that runs under systemd, on a
 //! bond with a VLAN.
 //!
-//! Needs root, and QEMU, and PostgreSQL, and the packaging programs, and the tools: ip. Runs alone, because emulation is slow.
+//! Needs root, and QEMU, and PostgreSQL, and the packaging programs, and the tools: ip.
 
 mod arm64;
 mod matrix;
@@ -162,7 +162,7 @@ pub(crate) fn host_check(report: &str, name: &str) -> [String; 2] {
     ["verdict", "found"].map(|field| item[field].as_str().unwrap_or_default().to_owned())
 }
 
-/// Also leaves the verifier's figures beside the binary, where `make test` prints them.
+/// Also leaves the verifier's figures beside the binary, where `make test-lab` prints them.
 fn assert_program_loads(kernel: &str, report: &str) {
     let [verdict, found] = host_check(report, "kernel forwarding");
     assert!(verdict == "ok" && found.contains("as root"), "{found}");
@@ -175,11 +175,20 @@ fn assert_program_loads(kernel: &str, report: &str) {
     std::fs::write(path, format!("Linux {kernel}: {found}\n")).expect("the target directory is writable");
 }
 
+fn boot_and_load(kernel: &'static str) {
+    let boxes = Boxes::make(0);
+    let guest = Guest::boot(&boxes, &Machine::new(kernel));
+    assert_program_loads(kernel, &guest.must(CHECK_HOST));
+}
+
+#[test]
+fn program_loads_on_linux_6_1() {
+    boot_and_load("6.1");
+}
+
 #[test]
 fn program_loads_on_linux_6_12() {
-    let boxes = Boxes::make(0);
-    let guest = Guest::boot(&boxes, &Machine::new("6.12"));
-    assert_program_loads("6.12", &guest.must(CHECK_HOST));
+    boot_and_load("6.12");
 }
 
 #[test]
@@ -190,7 +199,6 @@ fn transaction_survives_power_cut_on_linux_6_1() {
         Wiring::Bond("802.3ad"),
         Site::layout(),
     );
-    assert_program_loads("6.1", &lab.site.lab.must(GUEST, CHECK_HOST));
     let databases = Mode::FORWARDED.map(|mode| Database::start(&lab.site, mode));
     databases
         .iter()

@@ -1,7 +1,7 @@
 //! Promise: two nodes carry the load of three. Node losses under thousands of sessions and a stream of new connections
 //! violate no oracle, and leak no memory or file descriptors.
 //!
-//! Runs alone: its load needs both cores. Needs root, which makes network namespaces, and the tools: ip, nft.
+//! Needs root, which makes network namespaces, and the tools: ip, nft.
 //!
 //! This is the short version; `make soak` runs `make chaos LOAD=sessions` and `LOAD=flows`.
 

@@ -1,10 +1,10 @@
-//! The promises of the product, one module each. They share one binary because each binary costs a link.
+//! The promises of the product, one module each. They share one binary because each binary costs a link. `quick.rs` has those
+//! that `make test` runs.
 
 mod accepted_settings;
 mod acme;
 mod agreement;
 mod alpn;
-mod architecture;
 mod backups;
 mod bad_input;
 mod bad_store;
@@ -18,8 +18,10 @@ mod client_address;
 mod client_certificates;
 mod cluster_limits;
 mod cluster_limits_partition;
+mod conformance;
 mod containers;
 mod contract;
+mod dashboard;
 mod debugging;
 mod demo_lab;
 mod diagnosis;
@@ -64,7 +66,6 @@ mod health_lost_servers;
 mod health_servers;
 mod history;
 mod host_problems;
-mod house;
 mod import_haproxy;
 mod import_keepalived;
 mod import_nginx;
@@ -78,7 +79,6 @@ mod kubectl;
 mod kubernetes;
 mod last_good;
 mod leaderless;
-mod licenses;
 mod live_sessions;
 mod load;
 mod load_balancer_service;
@@ -104,9 +104,6 @@ mod quic;
 mod readiness;
 mod readme;
 mod rebalance;
-mod released_data;
-mod released_handover;
-mod released_interfaces;
 mod renewals;
 mod replacing;
 mod reserved_ports;
@@ -116,7 +113,6 @@ mod rollout;
 mod route_review;
 mod routine;
 mod safe_changes;
-mod same_endpoint;
 mod sandboxed_operations;
 mod scenarios;
 mod sealed_secrets;

@@ -1,7 +1,5 @@
 //! Promise: every command, flag, exit code, configuration key, route, schema field, enum value, table column, metric, label and
 //! log field of a release is still there, with its type. `released-api/` does the same for the crates' public items.
-//!
-//! Needs Python and the tools: openssl.
 
 use guideway_chaos_tests::released::{self, interfaces};
 

@@ -28,46 +28,54 @@ const DRIVER: &str = "GUIDEWAY_LIMITS_DRIVER";
 /// A test that takes a driver index.
 type Case = fn(usize);
 
+const CASES: [(&str, Case); 7] = [
+    (
+        "node_recovers_from_descriptor_exhaustion",
+        node_recovers_from_descriptor_exhaustion,
+    ),
+    (
+        "sudden_descriptor_exhaustion_loses_no_client",
+        sudden_descriptor_exhaustion_loses_no_client,
+    ),
+    (
+        "foreign_descriptors_reduce_capacity",
+        foreign_descriptors_reduce_capacity,
+    ),
+    ("log_write_failure_only_drops_lines", log_write_failure_only_drops_lines),
+    (
+        "a_bind_that_fails_shows_in_the_gauge",
+        a_bind_that_fails_shows_in_the_gauge,
+    ),
+    (
+        "pipes_and_buffers_show_in_the_gauges",
+        pipes_and_buffers_show_in_the_gauges,
+    ),
+    (
+        "a_panic_in_a_thread_ends_the_process",
+        a_panic_in_a_thread_ends_the_process,
+    ),
+];
+
+/// Takes the arguments of libtest that Cargo and nextest use: `--list`, `--ignored`, and a part of a name.
 fn main() {
-    match std::env::var(PART) {
-        Ok(part) => child(&part),
-        Err(_) => {
-            let cases: [(&str, Case); 7] = [
-                (
-                    "node_recovers_from_descriptor_exhaustion",
-                    node_recovers_from_descriptor_exhaustion,
-                ),
-                (
-                    "sudden_descriptor_exhaustion_loses_no_client",
-                    sudden_descriptor_exhaustion_loses_no_client,
-                ),
-                (
-                    "foreign_descriptors_reduce_capacity",
-                    foreign_descriptors_reduce_capacity,
-                ),
-                ("log_write_failure_only_drops_lines", log_write_failure_only_drops_lines),
-                (
-                    "a_bind_that_fails_shows_in_the_gauge",
-                    a_bind_that_fails_shows_in_the_gauge,
-                ),
-                (
-                    "pipes_and_buffers_show_in_the_gauges",
-                    pipes_and_buffers_show_in_the_gauges,
-                ),
-                (
-                    "a_panic_in_a_thread_ends_the_process",
-                    a_panic_in_a_thread_ends_the_process,
-                ),
-            ];
-            for (name, case) in cases {
-                for (place, driver) in DRIVERS.iter().enumerate() {
-                    say(&format!("test {name} ({driver:?}) ..."));
-                    case(place);
-                }
-            }
-            say("test result: ok.");
+    if let Ok(part) = std::env::var(PART) {
+        return child(&part);
+    }
+    let arguments = Vec::from_iter(std::env::args().skip(1));
+    let has = |flag: &str| arguments.iter().any(|argument| argument == flag);
+    let filter = (arguments.iter()).find(|argument| !argument.starts_with('-') && *argument != "terse");
+    let is_selected = |name: &str| !has("--ignored") && filter.is_none_or(|filter| name.contains(filter));
+    let cases = Vec::from_iter(CASES.iter().filter(|(name, _)| is_selected(name)));
+    if has("--list") {
+        return cases.iter().for_each(|(name, _)| say(&format!("{name}: test")));
+    }
+    for (name, case) in &cases {
+        for (place, driver) in DRIVERS.iter().enumerate() {
+            say(&format!("test {name} ({driver:?}) ..."));
+            case(place);
         }
     }
+    say(&format!("test result: ok. {} passed; 0 failed", cases.len()));
 }
 
 fn node_recovers_from_descriptor_exhaustion(driver: usize) {

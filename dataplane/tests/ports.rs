@@ -19,13 +19,10 @@ use rustix::net::{AddressFamily, SocketType, sockopt};
 /// Local ports of the namespace.
 const PORTS: u32 = 10;
 
-fn main() {
+#[test]
+fn port_exhaustion_is_survived_and_counted() {
     let namespace = guideway_netns::Namespace::new();
     namespace.enter();
-    inside();
-}
-
-fn inside() {
     let range = "/proc/sys/net/ipv4/ip_local_port_range";
     for driver in DRIVERS {
         // Endpoints take their ports before the range is narrowed.
@@ -86,7 +83,6 @@ fn inside() {
             "each source address adds its ports; then there is nothing left to try"
         );
         drop((sessions, bed));
-        say("test port_exhaustion ... ok");
     }
 }
 
@@ -139,8 +135,4 @@ fn expect_metric(prefix: &str, endpoint: SocketAddr, suffix: &str, expected: f64
             Err(format!("{values:?}"))
         }
     });
-}
-
-fn say(line: &str) {
-    writeln!(std::io::stdout(), "{line}").expect("stdout");
 }

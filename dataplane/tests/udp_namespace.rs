@@ -7,7 +7,6 @@
 mod bed;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::process::Command;
 use std::time::Duration;
@@ -23,13 +22,10 @@ const PORTS: usize = 10;
 const FIRST: u16 = 20_000;
 const LAST: u16 = 20_009;
 
-fn main() {
+#[test]
+fn flows_outlast_scarce_ports_and_rejected_gso() {
     let namespace = guideway_netns::Namespace::new();
     namespace.enter();
-    inside();
-}
-
-fn inside() {
     let range = "/proc/sys/net/ipv4/ip_local_port_range";
     recorded();
     for driver in DRIVERS {
@@ -48,7 +44,6 @@ fn inside() {
         low_mtu_disables_gso(bed::config(driver));
         gso_fallback_preserves_order(bed::config(driver));
     }
-    writeln!(std::io::stdout(), "test udp_namespace ... ok").expect("stdout");
 }
 
 fn two_endpoints_share_the_ports(config: Config, shares: &[plans::Share], first: SocketAddr, second: SocketAddr) {

@@ -83,7 +83,7 @@ function drawClosed(): void {
   if (copy) row?.after(copy);
 }
 
-test("nothing is shown to who has not signed in, and a wrong token opens nothing", async () => {
+test("nothing is shown to who has not signed in, and a wrong token opens nothing", { tag: "@gate" }, async () => {
   await page.goto(demo.dashboard);
   await expect(page.getByRole("heading", { name: "Sign in to Guideway" })).toBeVisible();
   await shot("sign-in");
@@ -96,7 +96,7 @@ test("nothing is shown to who has not signed in, and a wrong token opens nothing
   await expect(page.getByText("Authentication failed")).toBeVisible();
 });
 
-test("a token signs in, and the cluster is there", async () => {
+test("a token signs in, and the cluster is there", { tag: "@gate" }, async () => {
   await page.getByLabel("API token").fill(demo.token);
   await page.getByRole("button", { name: "Sign in" }).click();
   await expect(page.getByRole("heading", { name: "Overview" })).toBeVisible();
@@ -227,7 +227,7 @@ test("a route says whether its sessions would survive their node, and why not", 
   await expect(badge).toHaveAttribute("title", /Set its forwarding mode to Auto/);
 });
 
-test("a session is found by its client's address, explained and killed", async () => {
+test("a session is found by its client's address, explained and killed", { tag: "@gate" }, async () => {
   const visit = await demo.connect("127.20.9.7");
   await open("sessions");
   await page.getByRole("searchbox", { name: "Search sessions" }).fill("127.20.9.7");
@@ -271,7 +271,7 @@ test("a session's client is banned", async () => {
   expect(demo.guideway(["unban", client])).toContain("deleted");
 });
 
-test("an endpoint is drained and empties", async () => {
+test("an endpoint is drained and empties", { tag: "@gate" }, async () => {
   await open("services/shop/web");
   const route = page.getByRole("article", { name: "TCPRoute shop/web" });
   const row = route.locator("tr[data-endpoint]", { hasText: "web-stable" }).first();
@@ -480,7 +480,7 @@ test("what is taken out of an object is gone, whoever has put it there", async (
   expect(demo.kubectl(["get", "gateways", "spare", "-n", "default", "-o", "jsonpath={.spec.listeners[*].name}"])).toBe("kept");
 });
 
-test("the node that serves the page is killed, and the page goes on at another", async () => {
+test("the node that serves the page is killed, and the page goes on at another", { tag: "@gate" }, async () => {
   await open("sessions?filter=127.20.2");
   const namespace = page.getByRole("combobox", { name: "Namespace" });
   await namespace.selectOption("shop");
@@ -517,7 +517,7 @@ test("without a majority it shows what is configured, and says what no longer wo
   await shot("no-majority");
 });
 
-test("no page broke its policy, failed, or asked anybody but nodes", () => {
+test("no page broke its policy, failed, or asked anybody but nodes", { tag: "@gate" }, () => {
   expect(faults).toEqual([]);
   const nodes = demo.nodes.map((node) => new URL(node.api).host);
   expect([...asked].filter((host) => !nodes.includes(host))).toEqual([]);

@@ -1,18 +1,21 @@
 //! The part of the inventory that only a running node shows: exit codes, discovery, table columns, log fields and metric labels.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 
+use rcgen::{CertifiedKey, KeyPair};
+use rustls::crypto::aws_lc_rs;
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls_pki_types::PrivatePkcs8KeyDer;
 use serde_json::{Value, json};
 
 use super::interfaces::{Inventory, add_shape, items, text};
-use crate::certificate::Certificate;
 use crate::member::Member;
 use crate::workload::datagrams::{self, DatagramEndpoint};
 use crate::workload::traffic::Session;
-use crate::{Addresses, Endpoint, binary, http, manifest, program, wait};
+use crate::{Addresses, Endpoint, binary, http, manifest, wait};
 
 /// Paths that are in no OpenAPI document.
 const PLAIN_ROUTES: [(&str, &str); 14] = [
@@ -51,7 +54,7 @@ pub(super) fn observe(facts: &mut Inventory) {
     node.set(&format!("access_log = {{ to = {access_log:?}, open_lines = true }}"));
     exit_codes(facts, &node, directory.path());
     node.start();
-    let ports = configure_and_send(facts, &node, &addresses, directory.path());
+    let ports = configure_and_send(facts, &node, &addresses);
     routes(facts, &node);
     provoke_errors(&node, &addresses, directory.path());
     let lines = wait::until("a close line for every listener", || {
@@ -102,12 +105,12 @@ fn exit_codes(facts: &mut Inventory, node: &Member, directory: &Path) {
 }
 
 /// Serves plain TCP, UDP, a dead endpoint, and TLS with a PROXY header and a client certificate. Returns the listeners' ports.
-fn configure_and_send(facts: &mut Inventory, node: &Member, addresses: &Addresses, directory: &Path) -> [u16; 4] {
+fn configure_and_send(facts: &mut Inventory, node: &Member, addresses: &Addresses) -> [u16; 4] {
     let ports = [(); 4].map(|()| addresses.free_port(&[node.address().into()]));
     let [tcp, udp, dead, tls] = ports.map(|port| SocketAddr::from((node.address(), port)));
     let stream = Endpoint::start("stream", addresses.endpoint(0));
     let echo = DatagramEndpoint::start(addresses.endpoint(1), false);
-    let certificate = Certificate::make(directory, "a.test");
+    let certificate = rcgen::generate_simple_self_signed(["a.test".to_owned()]).expect("a certificate");
     let listeners = json!([
         {"name": "tcp", "protocol": "TCP", "port": tcp.port()},
         {"name": "udp", "protocol": "UDP", "port": udp.port()},
@@ -119,16 +122,15 @@ fn configure_and_send(facts: &mut Inventory, node: &Member, addresses: &Addresse
     checked["spec"]["healthCheck"] = json!({"active": {}});
     let mut tls_route = manifest::route_to_backend("TLSRoute", "tls", "g", "tls", "tcp");
     tls_route["spec"]["hostnames"] = json!(["a.test"]);
-    let pem = |path| std::fs::read_to_string(path).expect("it was written");
     let mut authority = manifest::config_map("ca", "");
-    authority["data"] = json!({"ca.crt": pem(&certificate.certificate)});
+    authority["data"] = json!({"ca.crt": certificate.cert.pem()});
     let secured = json!({
         "proxyProtocol": {"trustedCIDRs": ["127.0.0.0/8"]},
         "clientCertificate": {"caCertificateRefs": [{"group": "", "kind": "ConfigMap", "name": "ca"}]},
     });
     let api = node.api();
     api.apply_together(&[
-        manifest::tls_secret("tls", &pem(&certificate.certificate), &pem(&certificate.key)),
+        manifest::tls_secret("tls", &certificate.cert.pem(), &certificate.signing_key.serialize_pem()),
         authority,
         manifest::backend("tcp", &[stream.address()]),
         manifest::backend("udp", &[echo.address()]),
@@ -149,23 +151,32 @@ fn configure_and_send(facts: &mut Inventory, node: &Member, addresses: &Addresse
     session.end().expect("an orderly end");
     datagrams::ask(&datagrams::client(udp, from).expect("a socket"), b"x", |_| true).expect("an echo");
     Session::open(dead, from).expect_err("its endpoint is dead");
-    let mut python = program::command("python3");
-    python.args(["-c", TLS_CLIENT, &tls.ip().to_string(), &tls.port().to_string()]);
-    program::must(python.arg(&certificate.certificate).arg(&certificate.key));
+    greet_by_tls(tls, &certificate);
     ports
 }
 
-/// Sends a PROXY header, then shakes hands with ALPN and a client certificate, which `openssl s_client` cannot combine.
-const TLS_CLIENT: &str = "
-import socket, ssl, sys
-host, port, certificate, key = sys.argv[1:]
-context = ssl.create_default_context(cafile=certificate)
-context.load_cert_chain(certificate, key)
-context.set_alpn_protocols(['h2'])
-plain = socket.create_connection((host, int(port)))
-plain.sendall(b'PROXY TCP4 192.0.2.7 192.0.2.1 50000 %d\\r\\n' % int(port))
-assert context.wrap_socket(plain, server_hostname='a.test').recv(64)
-";
+/// Sends a PROXY header, then shakes hands with ALPN and a client certificate, and reads the endpoint's greeting.
+fn greet_by_tls(server: SocketAddr, certificate: &CertifiedKey<KeyPair>) {
+    let (der, mut roots) = (certificate.cert.der().clone(), RootCertStore::empty());
+    roots.add(der.clone()).expect("a trust anchor");
+    let key = PrivatePkcs8KeyDer::from(certificate.signing_key.serialize_der());
+    let config = ClientConfig::builder_with_provider(aws_lc_rs::default_provider().into());
+    let config = config.with_safe_default_protocol_versions().expect("TLS versions");
+    let config = config.with_root_certificates(roots);
+    let mut config = config
+        .with_client_auth_cert(vec![der], key.into())
+        .expect("a usable key");
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    let mut socket = TcpStream::connect(server).expect("a connection");
+    socket.set_read_timeout(Some(wait::DEADLINE)).expect("a timeout");
+    let header = format!("PROXY TCP4 192.0.2.7 192.0.2.1 50000 {}\r\n", server.port());
+    socket.write_all(header.as_bytes()).expect("the header is sent");
+    let name = "a.test".try_into().expect("a DNS name");
+    let client = ClientConnection::new(config.into(), name).expect("a client");
+    StreamOwned::new(client, socket)
+        .read_exact(&mut [0])
+        .expect("a greeting");
+}
 
 /// Columns by position, so that only trailing ones can be added, and the fields of JSON output.
 fn command_output(facts: &mut Inventory, node: &Member) {

@@ -1,6 +1,6 @@
 //! An arm64 node beside two x86-64 nodes.
 //!
-//! Needs root, and QEMU, and test-arm64, the make target that runs this. Runs alone.
+//! Needs root and QEMU. `make test-arm64` runs it.
 
 use std::net::SocketAddr;
 

@@ -1,6 +1,6 @@
 //! NIC drivers, bonds, bridges, bad links, floods and Bans under Debian's kernels.
 //!
-//! Needs root, and QEMU, and test-kernels, the make target that runs these. Runs alone.
+//! Needs root and QEMU. `make test-kernels` runs these.
 
 mod ipvs;
 

@@ -8,11 +8,17 @@ use guideway_chaos_tests::scenario::Scenario;
 use crate::single_writer::{data_paths, patroni, recipes};
 
 #[test]
-fn layer_2() {
+fn switchover_and_partition() {
     Scenario::on(Site::start(Topology::Layer2))
         .run(data_paths::switchover_holds_new_connections)
-        .run(data_paths::absent_writer_is_reported_and_refuses_after_the_hold)
         .run(data_paths::node_that_is_cut_off_passes_nothing)
+        .finish();
+}
+
+#[test]
+fn layer_2() {
+    Scenario::on(Site::start(Topology::Layer2))
+        .run(data_paths::absent_writer_is_reported_and_refuses_after_the_hold)
         .run(data_paths::frozen_node_passes_nothing)
         .run(data_paths::upgrades_and_the_loss_of_the_leader_close_no_connection)
         .run(recipes::deposed_redis_master_gets_no_write)

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Lints the role, and runs it over SSH against four containers on a private network. Packages GUIDEWAY_BINARY (default: the debug
-# build). ANSIBLE_VERSIONS has the releases of ansible-core to install from PyPI. Needs root, and what `make test` installs.
+# build). ANSIBLE_VERSIONS has the releases of ansible-core to install from PyPI. Needs root, and what `make test-lab` installs.
 set -Eeuo pipefail
 cd "$(dirname "$0")/../../.."
 export LC_ALL=C.UTF-8

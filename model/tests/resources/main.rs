@@ -8,7 +8,6 @@ mod gateway;
 mod health;
 mod listener_set;
 mod metadata;
-mod oracle;
 mod policies;
 mod round_trip;
 mod routes;

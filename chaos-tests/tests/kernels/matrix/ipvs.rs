@@ -1,6 +1,6 @@
 //! With the manifests of `guideway import keepalived`, clients land where keepalived's IPVS sends them, and the real servers need no change.
 //!
-//! Needs root, and QEMU, and keepalived, and test-kernels, the make target that runs these. Runs alone.
+//! Needs root, QEMU and keepalived.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

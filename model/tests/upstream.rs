@@ -7,10 +7,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use guideway_model::Kind;
+use guideway_model::object::{FieldValidation, Object};
+use guideway_model::outcome::Cause;
 use guideway_model::schema;
 use serde_json::{Map, Value};
 
-use crate::decode;
+fn decode(kind: Kind, json: Value) -> Result<Object, Vec<Cause>> {
+    Object::decode(kind, json, FieldValidation::Strict).map(|decoded| decoded.object)
+}
 
 /// The Gateway API module that the conformance suite pins.
 fn upstream() -> PathBuf {

@@ -1,0 +1,9 @@
+//! The tests of this crate that `make test` runs: they need neither root nor a system package. `main.rs` has the others.
+
+mod architecture;
+mod house;
+mod licenses;
+mod released_data;
+mod released_handover;
+mod released_interfaces;
+mod same_endpoint;
