@@ -41,14 +41,16 @@ function service(name: string, port: number, endpoint: string): object[] {
 
 async function populate(): Promise<void> {
   const host = demo.nodes[0]?.address ?? "";
-  const { address } = await holder(host);
+  const endpoint = await holder(host);
   const ports = await Promise.all(Array.from({ length: ROUTES }, () => freePort(host)));
-  const manifests = ports.flatMap((port, index) => service(`app-${index + 1}`, port, address));
+  const manifests = ports.flatMap((port, index) => service(`app-${index + 1}`, port, endpoint.address));
   demo.guideway(["apply", "-f", "-", "--wait"], yamlOf(manifests));
   for (let client = 1; client <= CLIENTS; client += 1) {
     const length = client < CLIENTS ? EACH : SESSIONS - sockets.length;
     const node = demo.nodes[client % demo.nodes.length]?.address ?? "";
     sockets.push(...(await Promise.all(Array.from({ length }, () => hold(node, ports[0] ?? 0, `127.22.0.${client}`)))));
+    // Node accepts one connection in each turn of its event loop. Without this wait its accept queue overflows, and connects time out.
+    await expect.poll(() => endpoint.open.size, { intervals: [5] }).toBeGreaterThanOrEqual(sockets.length);
   }
 }
 

@@ -18,7 +18,7 @@ export async function holder(host: string) {
     socket.on("error", () => undefined).on("close", () => open.delete(socket));
     socket.resume();
   });
-  // Node's default backlog of 511 overflows while the test opens thousands of connections.
+  // Health checks of many routes connect while a test waits for a command, and Node's default backlog is 511.
   await once(server.listen({ port: 0, host, backlog: 8192 }).unref(), "listening");
   return { open, address: `${host}:${portOf(server)}` };
 }
