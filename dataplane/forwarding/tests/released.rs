@@ -416,9 +416,11 @@ fn flow_table(slot: &[u8]) -> OwnedFd {
 
 /// Gives node 2 a response from node 1; returns the request that it answers.
 fn receive(node: &Node, response: &[u8]) -> Vec<u8> {
-    let pull = node.forwarder.pull(NodeId(1)).expect("a loaded program");
-    node.forwarder.receive(&pull, Some(response));
-    pull.request
+    let next = || node.forwarder.pull(NodeId(1)).expect("a loaded program");
+    let request = next().request;
+    // On a busy machine, the node repeats its request to learn the peer's clock.
+    while node.forwarder.receive(&next(), Some(response)) && next().request == request {}
+    request
 }
 
 fn from_hex(text: &str) -> Vec<u8> {
