@@ -21,13 +21,19 @@ from rust_syntax import Json, Syntax, UnnameableError
 CRATES = [
     "accounting",
     "acme",
+    "admin",
     "api",
+    "cli",
+    "client",
+    "config",
     "consensus",
     "dataplane",
+    "demo",
     "duties",
     "forwarding",
     "haproxy",
     "health",
+    "host_check",
     "identity",
     "import",
     "kubernetes",
@@ -36,12 +42,13 @@ CRATES = [
     "netlink",
     "node",
     "oidc",
+    "system",
     "vip",
     "x509",
 ]
 
 # Of these crates, only the items that one of the above re-exports are stable.
-INTERNAL_CRATES = ["client", "compiler", "config", "plan", "resources", "state", "status"]
+INTERNAL_CRATES = ["compiler", "plan", "resources", "state", "status"]
 
 # Traits that the compiler implements and that programs cannot name or do not rely on.
 UNCHECKED_TRAITS = {
