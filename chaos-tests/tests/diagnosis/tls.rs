@@ -5,13 +5,15 @@ use guideway_chaos_tests::tls_server::TlsServer;
 use guideway_chaos_tests::{Endpoint, manifest};
 use serde_json::json;
 
-use super::case::{Cases, NAME, TERMINATE, apply_certificate, assert_diagnosed, configure, start};
+use super::case::{
+    Cases, NAME, SHORT_CONNECT_TIMEOUT, TERMINATE, apply_certificate, assert_diagnosed, configure, start, start_with,
+};
 use super::clients;
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "one test scenario")]
 fn tls_and_sni_mismatches_are_diagnosed() {
-    let (cluster, kubectl) = start();
+    let (cluster, kubectl) = start_with(2, SHORT_CONNECT_TIMEOUT);
     let host = |number| cluster.addresses().endpoint(number);
     let certificate = Certificate::make(cluster.directory(), NAME);
     let plain = Endpoint::start("plain", host(0));
@@ -71,10 +73,10 @@ fn tls_and_sni_mismatches_are_diagnosed() {
     cluster
         .api(0)
         .apply(&manifest::client_traffic_policy("diagnosis", "mute-client", hurry));
-    // OpenSSL closes silently on plaintext, so the endpoint is another listener, where rustls sends an alert.
+    // OpenSSL closes silently on plaintext, so the endpoint is another node's listener, where rustls sends an alert.
     let plain_client = setup.cases.iter().find(|case| case.name == "plain-client");
     let listener = plain_client.expect("it was added").port;
-    let answering = cluster.listener(2, listener);
+    let answering = cluster.listener(1, listener);
     setup.add(
         "plain-to-tls",
         "TCP",
