@@ -26,8 +26,10 @@ const LEVEL_6_VERSION: u32 = 1;
 const LEVEL_7_VERSION: u32 = 2;
 /// The version at cluster level 8.
 const LEVEL_8_VERSION: u32 = 3;
+/// The version at cluster level 9.
+const LEVEL_9_VERSION: u32 = 4;
 /// The version at the newest level. The layout is the same; the number stops older binaries.
-const VERSION: u32 = 4;
+const VERSION: u32 = 5;
 /// Maximum length of the version line and of the header line.
 const MAX_LINE_BYTES: usize = 64 << 10;
 
@@ -144,7 +146,8 @@ pub fn backup(applied: &Applied) -> impl Iterator<Item = Vec<u8>> + Send + use<>
         ..=6 => LEVEL_6_VERSION,
         7 => LEVEL_7_VERSION,
         8 => LEVEL_8_VERSION,
-        9.. => VERSION,
+        9 => LEVEL_9_VERSION,
+        10.. => VERSION,
     };
     let head = format!("{MAGIC}{version}\n{header}\n").into_bytes();
     let records = applied.state.snapshot_records().map(|record| {
@@ -317,9 +320,9 @@ mod tests {
     fn foreign_and_newer_files_are_rejected() {
         assert!(matches!(read(b""), Err(BackupError::Foreign { .. })));
         assert!(matches!(read(b"apiVersion: v1\n"), Err(BackupError::Foreign { .. })));
-        let error = read(b"guideway-backup 5\nwhatever").expect_err("newer").to_string();
+        let error = read(b"guideway-backup 6\nwhatever").expect_err("newer").to_string();
         assert!(
-            error.contains("version 5, this binary reads up to version 4"),
+            error.contains("version 6, this binary reads up to version 5"),
             "{error}"
         );
     }

@@ -17,9 +17,11 @@ const LEVEL_6_VERSION: u32 = 1;
 const LEVEL_7_VERSION: u32 = 2;
 /// The version at cluster level 8.
 const LEVEL_8_VERSION: u32 = 3;
+/// The version at cluster level 9.
+const LEVEL_9_VERSION: u32 = 4;
 
 /// The version at the newest level. The number stops older binaries.
-const VERSION: u32 = 4;
+const VERSION: u32 = 5;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
@@ -56,7 +58,8 @@ impl Identity {
             ..=6 => LEVEL_6_VERSION,
             7 => LEVEL_7_VERSION,
             8 => LEVEL_8_VERSION,
-            9.. => VERSION,
+            9 => LEVEL_9_VERSION,
+            10.. => VERSION,
         };
         let is_outdated = self.version < version;
         if is_outdated {

@@ -95,9 +95,9 @@ async fn formats_change_only_after_finalize() {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_level_raises_the_format_versions() {
     let mut cluster = Cluster::start_at(6, 1, Tuning::default()).await;
-    restart_at(&mut cluster, 0, 9).await;
+    restart_at(&mut cluster, 0, 10).await;
     let member = &cluster.members[0];
-    for (level, version) in [(7, 2), (8, 3)] {
+    for (level, version) in [(7, 2), (8, 3), (9, 4)] {
         let proposed = member.node().propose(Command::Finalize { level }).await;
         assert_eq!(proposed.expect("committed").outcome, Outcome::Done);
         eventually("the level is in force", || async {
@@ -107,18 +107,18 @@ async fn each_level_raises_the_format_versions() {
         assert_eq!(backup_version(member), format!("guideway-backup {version}"));
     }
     let finalized = member.node().finalize(false).await.expect("ready");
-    assert_eq!(finalized, Finalized { from: 8, to: 9 });
+    assert_eq!(finalized, Finalized { from: 9, to: 10 });
     eventually("the data directory is marked", || async {
-        identity_version(member) == 4
+        identity_version(member) == 5
     })
     .await;
-    assert_eq!(backup_version(member), "guideway-backup 4");
+    assert_eq!(backup_version(member), "guideway-backup 5");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn old_binary_join_reports_required_version() {
     let cluster = Cluster::start(1, Tuning::default()).await;
-    assert_eq!(identity_version(&cluster.members[0]), 4);
+    assert_eq!(identity_version(&cluster.members[0]), 5);
     let directory = tempfile::tempdir().expect("a directory");
     let mut old = facts("old", "127.0.0.1:1".parse().expect("an address"));
     old.level = 6;
@@ -127,7 +127,7 @@ async fn old_binary_join_reports_required_version() {
         panic!("{joined:?}");
     };
     assert!(
-        problem.contains("upgrade that node to Guideway 0.4.0 or newer"),
+        problem.contains("upgrade that node to Guideway 0.5.0 or newer"),
         "{problem}"
     );
     assert_eq!(cluster.members[0].state().nodes().count(), 1);

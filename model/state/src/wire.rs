@@ -15,9 +15,11 @@ const LEVEL_6_VERSION: u8 = 1;
 const LEVEL_7_VERSION: u8 = 2;
 /// The version at cluster level 8.
 const LEVEL_8_VERSION: u8 = 3;
+/// The version at cluster level 9.
+const LEVEL_9_VERSION: u8 = 4;
 
 /// The version that is written at the newest level. The JSON is the same; the number stops older binaries.
-const VERSION: u8 = 4;
+const VERSION: u8 = 5;
 
 /// A log entry that cannot be applied by this binary.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -63,7 +65,8 @@ pub fn encode_proposal_at(level: u32, proposal: &Proposal) -> Vec<u8> {
         ..=6 => LEVEL_6_VERSION,
         7 => LEVEL_7_VERSION,
         8 => LEVEL_8_VERSION,
-        9.. => VERSION,
+        9 => LEVEL_9_VERSION,
+        10.. => VERSION,
     };
     let mut bytes = vec![version];
     // Fails only for map keys that JSON cannot write, and commands have none. The decoder would reject the partial
@@ -519,7 +522,7 @@ mod tests {
                 String::from_utf8_lossy(&bytes).contains(&format!("{{\"{name}\":")),
                 "{name}"
             );
-            for (level, version) in [(7, 2), (8, 3), (9, 4)] {
+            for (level, version) in [(7, 2), (8, 3), (9, 4), (10, 5)] {
                 let newer = encode_proposal_at(level, &proposal);
                 assert_eq!((newer[0], &newer[1..]), (version, &bytes[1..]));
                 assert_eq!(decode_proposal(&newer).as_ref(), Ok(&proposal));
@@ -532,8 +535,8 @@ mod tests {
     fn errors_name_unknown_version_or_command() {
         assert_eq!(decode_proposal(b""), Err(WireError::Empty));
         assert_eq!(
-            decode_proposal(b"\x05{}"),
-            Err(WireError::UnknownVersion { found: 5, known: 4 })
+            decode_proposal(b"\x06{}"),
+            Err(WireError::UnknownVersion { found: 6, known: 5 })
         );
         let read = |json: &str| decode_proposal(&[&[1], json.as_bytes()].concat()).expect_err("invalid entry");
         for json in [

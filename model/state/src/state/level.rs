@@ -20,12 +20,12 @@ use crate::command::Command;
 use crate::outcome::Refusal;
 
 /// Each supported level with the first version of Guideway that has it, ascending.
-const VERSIONS: [(u32, &str); 4] = [(6, "0.1.0"), (7, "0.2.0"), (8, "0.3.0"), (9, "0.4.0")];
+const VERSIONS: [(u32, &str); 5] = [(6, "0.1.0"), (7, "0.2.0"), (8, "0.3.0"), (9, "0.4.0"), (10, "0.5.0")];
 
 impl State {
     /// The highest cluster level that this code can apply. A new cluster starts at it; an upgraded one reaches it by
     /// [`Command::Finalize`].
-    pub const LEVEL: u32 = 9;
+    pub const LEVEL: u32 = 10;
 
     /// The lowest cluster level that this code can apply: that of the first release.
     pub const OLDEST_LEVEL: u32 = level::OLDEST_LEVEL;

@@ -25,11 +25,13 @@ use super::{Cluster, JoinTokenRecord, State};
 use crate::history::{PendingRevision, RemovedFrontend, Revision};
 
 /// Version of the records; raised when they change in a way that older code cannot read.
-const VERSION: u32 = 6;
+const VERSION: u32 = 7;
 /// The version that is written at cluster level 7.
 const LEVEL_7_VERSION: u32 = 4;
 /// The version at cluster level 8.
 const LEVEL_8_VERSION: u32 = 5;
+/// The version at cluster level 9.
+const LEVEL_9_VERSION: u32 = 6;
 /// The version that is written at cluster level 6.
 const LEVEL_6_VERSION: u32 = 3;
 /// Maximum record size; longer JSON continues in the next record.
@@ -134,7 +136,8 @@ impl State {
                 ..=6 => LEVEL_6_VERSION,
                 7 => LEVEL_7_VERSION,
                 8 => LEVEL_8_VERSION,
-                9.. => VERSION,
+                9 => LEVEL_9_VERSION,
+                10.. => VERSION,
             },
             time: self.time,
             revision: self.revision,

@@ -133,10 +133,13 @@ fn level_never_decreases() {
 #[test]
 fn old_binary_is_refused_after_finalize() {
     let mut world = World::new();
-    for level in [6, 7, 8] {
-        assert_eq!(refused(restart(&mut world, 1, "a", level)), too_old("a", 9));
+    for level in State::OLDEST_LEVEL..State::LEVEL {
+        assert_eq!(refused(restart(&mut world, 1, "a", level)), too_old("a", State::LEVEL));
         let node = facts_at(level, "b");
-        assert_eq!(refused(world.apply(Command::JoinNode { node })), too_old("b", 9));
+        assert_eq!(
+            refused(world.apply(Command::JoinNode { node })),
+            too_old("b", State::LEVEL)
+        );
     }
     assert_eq!(world.state.nodes().count(), 1);
 }

@@ -322,20 +322,20 @@ fn corrupt_snapshot_is_rejected() {
     let text = String::from_utf8(whole[0].clone()).expect("JSON");
     for (from, to, expected) in [
         (
-            "\"version\":6",
-            "\"version\":7,\"more\":true",
-            "version 7, this binary reads up to version 6",
+            "\"version\":7",
+            "\"version\":8,\"more\":true",
+            "version 8, this binary reads up to version 7",
         ),
-        ("\"version\":6", "\"version\":2", "version 2, which no release wrote"),
+        ("\"version\":7", "\"version\":2", "version 2, which no release wrote"),
         (
-            "\"level\":9",
             "\"level\":10",
-            "level 10, this binary supports levels 6 to 9",
+            "\"level\":11",
+            "level 11, this binary supports levels 6 to 10",
         ),
         (
-            "\"level\":9",
+            "\"level\":10",
             "\"level\":5",
-            "level 5, this binary supports levels 6 to 9",
+            "level 5, this binary supports levels 6 to 10",
         ),
     ] {
         let mut records = whole.clone();
