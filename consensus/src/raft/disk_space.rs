@@ -246,6 +246,7 @@ impl WriteClass {
             | Command::Lead { .. }
             | Command::Pins(_)
             | Command::Expire { .. }
+            | Command::SetTimeBack { .. }
             | Command::ReportDrain { .. }
             | Command::ReportAcme(_)
             | Command::ReportRebalance { .. }

@@ -348,6 +348,11 @@ pub enum Command {
         /// The step.
         step: SwitchoverStep,
     },
+    /// Sets the state's time back after a wrong clock has moved it ahead. Timers keep their remaining time. Needs cluster level 10.
+    SetTimeBack {
+        /// The time on which a majority of the clocks agrees. One that is not before the state's time changes nothing.
+        to: UnixMillis,
+    },
 }
 
 /// A step of [`Command::Switchover`].

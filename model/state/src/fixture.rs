@@ -120,6 +120,10 @@ impl World {
         self.seconds += seconds;
     }
 
+    pub(crate) fn set_clock(&mut self, time: UnixMillis) {
+        self.seconds = time.0 / 1000;
+    }
+
     /// Acknowledges the prepared generation for one node incarnation.
     pub(crate) fn prepared(&mut self, node: u64, incarnation: u64) -> Outcome {
         let generation = self.state.prepared_generation().unwrap_or_default();

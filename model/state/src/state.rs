@@ -36,6 +36,7 @@ mod roles;
 mod snapshot;
 mod subresources;
 mod summary;
+mod time;
 mod views;
 mod warnings;
 mod writers;
@@ -128,7 +129,7 @@ impl State {
     /// by age. Excess listeners are rejected with the reason `TooManyListeners`.
     pub const MERGED_LISTENERS: usize = MERGED_LISTENERS;
 
-    /// The latest timestamp of any applied command.
+    /// The latest timestamp of any applied command. It stands still while nothing is written, so it does not tell what time it is now.
     pub fn time(&self) -> UnixMillis {
         self.time
     }

@@ -93,7 +93,7 @@ pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal, WireError> {
 }
 
 /// The names of the commands, as the wire has them.
-const COMMANDS: [&str; 42] = [
+const COMMANDS: [&str; 43] = [
     "InitCluster",
     "Create",
     "Replace",
@@ -136,6 +136,7 @@ const COMMANDS: [&str; 42] = [
     "ReleaseLeases",
     "Switchover",
     "ReportMoves",
+    "SetTimeBack",
 ];
 
 fn explain(json: &[u8], error: &serde_json::Error) -> WireError {
@@ -472,6 +473,9 @@ mod tests {
             Command::ReportMoves {
                 node,
                 reports: vec![([192, 0, 2, 100].into(), 2, Default::default())],
+            },
+            Command::SetTimeBack {
+                to: UnixMillis(1_700_000_000_000),
             },
         ]
     }

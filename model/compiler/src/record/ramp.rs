@@ -48,6 +48,12 @@ impl Ramp {
         Ramp::default().with_agent_weights(self.agents.clone())
     }
 
+    /// Every time that it holds.
+    #[doc(hidden)]
+    pub fn times_mut(&mut self) -> impl Iterator<Item = &mut UnixMillis> {
+        (self.starting.values_mut().map(|start| &mut start.since)).chain(&mut self.next)
+    }
+
     /// An endpoint's current step, out of [`PARTS`].
     pub(crate) fn parts(&self, endpoint: SocketAddr) -> u64 {
         self.starting.get(&endpoint).map_or(PARTS, |start| start.parts)

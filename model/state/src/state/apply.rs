@@ -305,6 +305,10 @@ impl State {
                 self.switch_over(batch, &backend, name, step)?;
                 Ok(Effect::Object(backend))
             }
+            Command::SetTimeBack { to } => {
+                self.set_time_back(batch, to);
+                Ok(Effect::Nothing)
+            }
             Command::Finalize { level } => {
                 self.finalize(level, batch, events);
                 Ok(Effect::Nothing)

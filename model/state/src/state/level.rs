@@ -231,6 +231,7 @@ impl Command {
             }
             Command::Pins(batch) if !batch.replaces.is_empty() => State::VERSIONED_PINS,
             Command::ReleaseLeases { .. } | Command::Switchover { .. } => State::SINGLE_WRITER,
+            Command::SetTimeBack { .. } => State::TIME_RECOVERY,
             Command::ReportMoves { .. } => State::REPORTS,
             Command::PlaceAddresses { .. } => State::ADDRESS_PLACEMENT,
             Command::ReportAddresses { .. } => State::FLOATING_ADDRESSES,

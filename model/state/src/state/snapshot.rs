@@ -8,6 +8,7 @@
 mod health;
 mod names;
 mod phases;
+mod shift;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use guideway_resources::object::{Object, ObjectKey};
 use guideway_status::index::HeldBack;
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::shift::Shift;
 use super::changes::ChangeRing;
 use super::{Cluster, JoinTokenRecord, State};
 use crate::history::{PendingRevision, RemovedFrontend, Revision};
@@ -130,6 +132,10 @@ impl State {
     /// The state as records for a snapshot: each is at most 256 KiB and one byte, in a fixed order, versioned and
     /// self-contained. The ring of changes is not in it. Encodes lazily from a shared copy of the state.
     pub fn snapshot_records(&self) -> impl Iterator<Item = Vec<u8>> + Send + use<> {
+        self.records().flat_map(|record| encode(&record))
+    }
+
+    fn records(&self) -> impl Iterator<Item = Record> + Send + use<> {
         let revisions: Vec<Arc<Revision>> = self.history.revisions().cloned().collect();
         let header = Header {
             version: match self.level {
@@ -197,7 +203,6 @@ impl State {
             .chain(health::records(self))
             .chain(revisions.into_iter().map(Record::Revision))
             .chain(unconfirmed_records(self))
-            .flat_map(|record| encode(&record))
     }
 
     /// The state that `snapshot_records` wrote.

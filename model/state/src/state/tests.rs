@@ -30,5 +30,6 @@ mod snapshots;
 mod status;
 pub(crate) mod strategies;
 mod tenancy;
+mod time;
 mod together;
 mod writers;

@@ -6,7 +6,7 @@ use guideway_resources::probe::CheckTarget;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::Record;
+use super::{Record, Shift};
 use crate::state::{State, Verdict, Vote};
 
 /// The record count and the global health state.
@@ -32,6 +32,19 @@ pub(super) struct VerdictRecord {
     votes: Vec<(NodeId, Vote)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     weight_percent: Option<u16>,
+}
+
+impl HealthHeader {
+    pub(super) fn shift(&mut self, shift: Shift) {
+        shift.apply(&mut self.recount);
+    }
+}
+
+impl VerdictRecord {
+    pub(super) fn shift(&mut self, shift: Shift) {
+        let votes = self.votes.iter_mut().map(|(_, vote)| &mut vote.since);
+        shift.apply(votes.chain([&mut self.since]).chain(&mut self.rises));
+    }
 }
 
 /// The part of the snapshot's header that is about health.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use guideway_plan::node::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::Record;
+use super::{Record, Shift};
 use crate::naming::{Departed, DownVote};
 use crate::state::State;
 use crate::state::names::NameRecord;
@@ -17,6 +17,12 @@ pub(super) struct NameEntry {
     name: String,
     objections: Vec<(NodeId, DownVote)>,
     departed: Vec<Departed>,
+}
+
+impl NameEntry {
+    pub(super) fn shift(&mut self, shift: Shift) {
+        shift.apply(self.departed.iter_mut().map(|departed| &mut departed.until));
+    }
 }
 
 /// Lazily encodes the records of `state`.

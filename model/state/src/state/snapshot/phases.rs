@@ -14,7 +14,7 @@ use guideway_resources::object::ObjectKey;
 use guideway_resources::probe::CheckTarget;
 use serde::{Deserialize, Serialize};
 
-use super::Record;
+use super::{Record, Shift};
 use crate::state::State;
 use crate::state::generations::{Behind, Generations, Grace, Preparation, Ready};
 use crate::state::pools::Pools;
@@ -105,6 +105,21 @@ pub(super) struct HoldsRecord {
     node: NodeId,
     incarnation: Incarnation,
     holds: String,
+}
+
+impl PhasesRecord {
+    pub(super) fn shift(&mut self, shift: Shift) {
+        shift.apply(self.prepared.iter_mut().map(|prepared| &mut prepared.since));
+        shift.apply(self.graces.iter_mut().map(|(_, grace)| &mut grace.lost));
+        shift.apply(self.lost.iter_mut().map(|(_, _, lost)| lost));
+    }
+}
+
+impl PoolRecordV2 {
+    pub(super) fn shift(&mut self, shift: Shift) {
+        shift.apply(self.turns.iter_mut().chain(&mut self.damped));
+        shift.apply(self.ramp.iter_mut().flat_map(Ramp::times_mut));
+    }
 }
 
 pub(super) fn counts(state: &State) -> Counts {
