@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::future::ready;
 
 use futures_util::future::BoxFuture;
+use guideway_model::meta::UnixMillis;
 use guideway_model::node::NodeView;
 use guideway_model::resource::{Rebalance, RebalanceStatus};
 use guideway_model::sealing::Sealer;
@@ -67,6 +68,11 @@ pub trait Cluster: Sessions + UserEvents + Probes + AuditLogs {
 
     /// The readiness checks. `/readyz` returns 200 when every result is `Ok`.
     fn readiness(&self) -> Vec<ReadinessCheck>;
+
+    /// The timestamp that a write would get now. The default is that of the last write.
+    fn time(&self) -> UnixMillis {
+        self.watch().borrow().state.time()
+    }
 
     /// `None` while the node has a leader, which is the default.
     fn staleness(&self) -> Option<Staleness> {

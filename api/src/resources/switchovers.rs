@@ -50,7 +50,7 @@ pub(crate) async fn create(
     let object = if parameters.dry_run {
         target.caller.set_audited();
         let mut state = State::clone(&*server.state(Freshness::Linearizable).await?);
-        let time = state.time();
+        let time = server.cluster.time();
         object_of(target, &name, state.apply(Proposal { time, command }))?
     } else {
         commit(server, target, (&name, &backend), command).await?

@@ -127,7 +127,7 @@ pub(crate) async fn delete_collection(
     let warnings;
     let mut deleted: Vec<Object> = if options.dry_run {
         target.caller.set_audited();
-        let mut simulation = DryRun::begin(Arc::clone(&state));
+        let mut simulation = DryRun::begin(Arc::clone(&state), server.cluster.time());
         let commands = selected.into_iter().map(|(key, uid)| delete_command(key, uid));
         let deleted = commands
             .map(|command| Ok(server.decrypted_or_redacted(simulation.apply(command)?)))

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use guideway_model::history::Action;
 use guideway_model::impact::{Deadlines, EffectCounts, Impact, impact};
+use guideway_model::meta::UnixMillis;
 use guideway_model::serving::ChangeEffect;
 use guideway_model::{Command, Object, Outcome, Proposal, State, plan};
 
@@ -28,12 +29,14 @@ pub(crate) struct DryRun {
     /// Boxed, because the future of every write holds one.
     after: Box<State>,
     commands: Vec<Command>,
+    now: UnixMillis,
 }
 
 impl DryRun {
-    /// Starts from the given state.
-    pub(crate) fn begin(before: Arc<State>) -> DryRun {
+    /// Starts from the given state, whose time may be long before `now`.
+    pub(crate) fn begin(before: Arc<State>, now: UnixMillis) -> DryRun {
         DryRun {
+            now,
             after: Box::new(State::clone(&before)),
             before,
             commands: Vec::new(),
@@ -47,9 +50,8 @@ impl DryRun {
 
     /// Applies a command to the copy.
     pub(crate) fn outcome(&mut self, command: Command) -> Outcome {
-        let time = self.after.time();
         let proposal = Proposal {
-            time,
+            time: self.now,
             command: command.clone(),
         };
         let outcome = self.after.apply(proposal);
@@ -126,6 +128,7 @@ impl DryRun {
             before: state,
             after,
             commands,
+            ..
         } = self;
         let within_limit = commands.len() <= MAX_COMMANDS;
         let predicted = blocking(move || {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use guideway_model::command::Part;
 use guideway_model::history::{Frontend, Unconfirmed};
+use guideway_model::meta::UnixMillis;
 use guideway_model::serving::{ChangeEffect, removed_frontends, route_name};
 use guideway_model::traffic::{Key, Stats, StatsQuery};
 use guideway_model::{Command, Kind, ObjectKey, Outcome, State};
@@ -39,12 +40,13 @@ pub(crate) async fn predict(server: &Server, caller: &Caller, command: &Command)
     }
     let local = server.state(Freshness::Local).await?;
     shares::check_history(server, &local, caller, command)?;
-    let mut simulated = simulate(Arc::clone(&local), command.clone()).await?;
+    let now = server.cluster.time();
+    let mut simulated = simulate(Arc::clone(&local), command.clone(), now).await?;
     if simulated.is_none()
         && let Ok(Ok(current)) = timeout(PEER_TIMEOUT, server.state(Freshness::Linearizable)).await
         && current.revision() != local.revision()
     {
-        simulated = simulate(current, command.clone()).await?;
+        simulated = simulate(current, command.clone(), now).await?;
     }
     let Some((run, mut effect)) = simulated else {
         return Ok(Prediction::default());
@@ -54,7 +56,7 @@ pub(crate) async fn predict(server: &Server, caller: &Caller, command: &Command)
     effect.removed = with_traffic(server, effect.removed).await;
     if caller.tenant().is_some() {
         // A full list drops its oldest entries, which may be another tenant's.
-        let free = Unconfirmed::MAX_REMOVED.saturating_sub(removed_frontends(&local, local.time()).count());
+        let free = Unconfirmed::MAX_REMOVED.saturating_sub(removed_frontends(&local, now).count());
         effect.removed.truncate(free.div_ceil(2));
     }
     if !effect.losses.is_empty() || run.ends_sessions() {
@@ -66,9 +68,13 @@ pub(crate) async fn predict(server: &Server, caller: &Caller, command: &Command)
     Ok(Prediction { effect, warnings })
 }
 
-async fn simulate(state: Arc<State>, command: Command) -> Result<Option<(DryRun, ChangeEffect)>, Status> {
+async fn simulate(
+    state: Arc<State>,
+    command: Command,
+    now: UnixMillis,
+) -> Result<Option<(DryRun, ChangeEffect)>, Status> {
     blocking(move || {
-        let mut run = DryRun::begin(state);
+        let mut run = DryRun::begin(state, now);
         let effect = (!matches!(run.outcome(command), Outcome::Refused(_))).then(|| run.effect())?;
         Some((run, effect))
     })

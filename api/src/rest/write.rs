@@ -156,7 +156,7 @@ pub(crate) async fn submit(
     let mut warnings = written_object(&command).map_or(Vec::new(), |object| state.warnings_for(object, &[]));
     if dry_run {
         target.caller.set_audited();
-        let mut simulation = DryRun::begin(server.state(Freshness::Linearizable).await?);
+        let mut simulation = DryRun::begin(server.state(Freshness::Linearizable).await?, server.cluster.time());
         let deletes = matches!(command, Command::Delete { .. });
         let creates = matches!(command, Command::Create { .. });
         let mut object = simulation.apply(command)?;

@@ -115,7 +115,7 @@ pub(crate) fn described(header: &BackupHeader) -> String {
     let names: Vec<&str> = header.nodes.iter().map(|(_, name)| name.as_str()).collect();
     let key = header.sealing_key.as_deref().unwrap_or("none");
     format!(
-        "cluster {cluster} at index {index}, taken at {time}\n\
+        "cluster {cluster} at index {index}, last written to at {time}\n\
          {objects} objects, including {secrets} encrypted Secrets (key {key}); members: {names}\n",
         cluster = header.cluster,
         index = header.index,

@@ -15,6 +15,7 @@ use guideway_api::ports::{
 };
 use guideway_consensus::{Consensus, LeaderContact, ProposeError, Quorum, ReadError};
 use guideway_model::health::CheckTarget;
+use guideway_model::meta::UnixMillis;
 use guideway_model::node::NodeView;
 use guideway_model::resource::{Rebalance, RebalanceStatus};
 use guideway_model::sealing::Sealer;
@@ -183,6 +184,10 @@ impl Cluster for ConsensusCluster {
 
     fn readiness(&self) -> Vec<ReadinessCheck> {
         self.readiness.checks()
+    }
+
+    fn time(&self) -> UnixMillis {
+        self.consensus.time()
     }
 
     fn staleness(&self) -> Option<Staleness> {

@@ -116,7 +116,7 @@ impl Commit<'_> {
             command = self.authored(server, command, &ChangeEffect::default());
             state.check_level(&command).map_err(refused)?;
         }
-        let mut simulation = DryRun::begin(state);
+        let mut simulation = DryRun::begin(state, server.cluster.time());
         Ok(Written {
             objects: objects_of(simulation.outcome(command), items)?,
             effect: simulation.effect(),

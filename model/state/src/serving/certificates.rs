@@ -12,7 +12,7 @@ use super::Problem;
 use crate::state::State;
 
 /// The first hostname of a route whose certificates are all for other names, or have all expired.
-pub(super) fn problem(state: &State, route: &ObjectKey) -> Option<Problem> {
+pub(super) fn problem(state: &State, route: &ObjectKey, now: Timestamp) -> Option<Problem> {
     state.index().attachments_of(route).iter().find_map(|(point, host)| {
         let (owner, name) = (Owner::of(state, &point.owner)?, &point.listener);
         let listener = owner
@@ -33,7 +33,6 @@ pub(super) fn problem(state: &State, route: &ObjectKey) -> Option<Problem> {
                 format!("no certificate of listener {name:?} is for {host}; correct the Secret or the hostname");
             return Some(Problem::degraded("CertificateMismatch", message));
         }
-        let now = Timestamp::from(state.time());
         let has_expired = matching
             .iter()
             .all(|facts| facts.not_after.is_some_and(|end| end < now));

@@ -10,6 +10,7 @@ use guideway_resources::object::{Object, ObjectKey};
 use guideway_status::condition::{ACCEPTED, PROGRAMMED};
 use guideway_status::owner::Owner;
 
+use super::route::route_problems_at;
 use super::{Problem, removed_frontends, route_name, route_problems};
 use crate::state::State;
 
@@ -21,7 +22,7 @@ pub fn problems(state: &State, now: UnixMillis) -> Problems {
     let mut all = Problems::new();
     let mut add = |key: Key, problem: Problem| all.entry(key).or_default().push(problem);
     for route in routes(state, None).map(Object::key) {
-        for problem in route_problems(state, &route) {
+        for problem in route_problems_at(state, &route, now) {
             add(Key::Route(route_name(&route)), problem);
         }
     }

@@ -9,7 +9,7 @@ use guideway_plan::node::{BindAddress, BindResult, Protocol};
 use guideway_plan::plan::ListenerName;
 use guideway_plan::traffic::RouteName;
 use guideway_resources::kind::Kind;
-use guideway_resources::meta::{Condition, ConditionStatus};
+use guideway_resources::meta::{Condition, ConditionStatus, UnixMillis};
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{AnyRoute, CONTROLLER_NAME};
@@ -24,8 +24,13 @@ use super::{ENDPOINTS_DOWN, Problem, certificates, frontends};
 use crate::history::Frontend;
 use crate::state::State;
 
-/// The problems of a route, one for each reason, the worst first.
+/// The problems of a route at the time of the last write, one for each reason, the worst first.
 pub fn route_problems(state: &State, key: &ObjectKey) -> Vec<Problem> {
+    route_problems_at(state, key, state.time())
+}
+
+/// A certificate also expires while nothing is written.
+pub(super) fn route_problems_at(state: &State, key: &ObjectKey, now: UnixMillis) -> Vec<Problem> {
     let Some(route) = state.route(key) else {
         return Vec::new();
     };
@@ -49,7 +54,7 @@ pub fn route_problems(state: &State, key: &ObjectKey) -> Vec<Problem> {
             ..Problem::degraded(&condition.reason, &condition.message)
         });
     }
-    problems.extend(certificates::problem(state, key));
+    problems.extend(certificates::problem(state, key, now.into()));
     problems.sort_by_key(|problem| !problem.is_down);
     problems
 }

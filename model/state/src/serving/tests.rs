@@ -1,9 +1,10 @@
 use guideway_resources::kind::Kind;
+use guideway_resources::meta::UnixMillis;
 use serde_json::{Value, json};
 
 use super::ChangeEffect;
 use crate::command::Command;
-use crate::fixture::{World, backend, deletion, gateway, replacement, route, tcp, tls, tls_route};
+use crate::fixture::{World, backend, deletion, gateway, replacement, route, secret, tcp, terminate, tls, tls_route};
 
 fn to(name: &str) -> Value {
     json!([{"group": "guideway.dev", "kind": "Backend", "name": name}])
@@ -91,4 +92,21 @@ fn new_route_does_not_affect_its_siblings() {
     let command = world.creation(tls_route("mail", "sni", &["mail.example.com"], to("b")));
     let routes = effect(&mut world, command).routes;
     assert_eq!(Vec::from_iter(routes.iter().map(|key| &key.name)), ["mail"]);
+}
+
+#[test]
+fn a_certificate_expires_while_nothing_is_written() {
+    let mut world = serving();
+    world.create(secret("key"));
+    world.create(gateway(
+        "edge",
+        json!([terminate("mqtt", 8883, "p256.example.com", "key")]),
+    ));
+    world.create(tls_route("mqtt", "edge", &["p256.example.com"], to("b")));
+    let has_expired = |now| {
+        let problems = super::problems(&world.state, now).into_values();
+        problems.flatten().any(|problem| problem.reason == "CertificateExpired")
+    };
+    let in_500_years = UnixMillis(500 * 365 * 24 * 3_600_000);
+    assert_eq!([world.state.time(), in_500_years].map(has_expired), [false, true]);
 }
