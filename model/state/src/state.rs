@@ -119,7 +119,7 @@ impl State {
     /// How many changes are kept for watches that resume; older ones answer [`ChangesExpired`].
     pub const CHANGES_KEPT: usize = 16_384;
 
-    /// Maximum total JSON size of the changes kept for watches. With large objects, fewer changes are kept.
+    /// Maximum memory of the replaced and deleted objects that are kept for watches. It allows about 1 500 updates of small objects.
     pub const CHANGES_BYTES: usize = 16 * 1024 * 1024;
 
     /// Maximum number of objects; a create beyond it is refused with `TooMany`.

@@ -114,12 +114,13 @@ impl State {
         if affects_access(key.kind) {
             self.access_revision = self.revision;
         }
-        self.changes.push(Change {
+        let change = Change {
             revision: self.revision,
             kind,
             object: object.clone(),
             before,
-        });
+        };
+        self.changes.push(change, self.time);
         Some(object)
     }
 }

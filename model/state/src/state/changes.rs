@@ -1,6 +1,7 @@
 //! The bounded ring of changes that lets a watch resume exactly.
 
 use guideway_plan::fair::Reserve;
+use guideway_resources::meta::UnixMillis;
 use guideway_resources::object::Object;
 use imbl::Vector;
 use serde::Serialize;
@@ -41,11 +42,15 @@ pub struct ChangesExpired {
     pub oldest: u64,
 }
 
+/// Changes this young stay until the ring takes [`BURST_BYTES`], so that one large write does not end every open watch.
+const BURST_MS: u64 = 2_000;
+const BURST_BYTES: usize = 8 * State::CHANGES_BYTES;
+
 /// The latest changes, with contiguous revisions. Beyond the count or size limit, the oldest is dropped and `floor`
 /// rises; watchers behind it get [`ChangesExpired`].
 ///
-/// Size is limited because an object can be large and change often: a Gateway with many listeners has 100 kB of status,
-/// and each attached route creates another version.
+/// The size is that of the versions which only the ring keeps in memory. An object can be large and change often: a Gateway with many
+/// listeners has 100 kB of status, and each attached route creates another version.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ChangeRing {
     kept: Vector<Kept>,
@@ -57,10 +62,11 @@ pub(super) struct ChangeRing {
     displaced: Reserve<Change>,
 }
 
-/// A change and its size.
+/// A change with its time and size.
 #[derive(Clone, Debug)]
 struct Kept {
     change: Change,
+    time: UnixMillis,
     bytes: usize,
 }
 
@@ -75,20 +81,27 @@ impl ChangeRing {
     }
 
     /// Appends the change with the next revision.
-    pub(super) fn push(&mut self, change: Change) {
-        // Do not count `before`: it belongs to an earlier change, or is dropped with this one.
-        let bytes = json_bytes(&change.object);
+    pub(super) fn push(&mut self, change: Change, time: UnixMillis) {
+        // The new version is in the state, or is counted as the `before` of a later change.
+        let copies = if change.kind == ChangeKind::Deleted { 2 } else { 1 };
+        let bytes = copies * change.before.as_ref().map_or(0, memory_bytes);
         self.bytes += bytes;
-        self.kept.push_back(Kept { change, bytes });
-        while self.kept.len() > State::CHANGES_KEPT || self.bytes > State::CHANGES_BYTES {
+        self.kept.push_back(Kept { change, time, bytes });
+        while self.is_over_limit(time) {
             let Some(dropped) = self.kept.pop_front() else {
                 return;
             };
             self.bytes -= dropped.bytes;
             self.floor = dropped.change.revision;
             let namespace = dropped.change.object.meta().namespace.clone();
-            (self.displaced).push(&namespace, self.floor, dropped.bytes, dropped.change);
+            // At their full size, a namespace could keep only five changes.
+            (self.displaced).push(&namespace, self.floor, dropped.bytes / 4, dropped.change);
         }
+    }
+
+    fn is_over_limit(&self, now: UnixMillis) -> bool {
+        let is_burst = (self.kept.front()).is_some_and(|oldest| oldest.time.0.abs_diff(now.0) < BURST_MS);
+        self.kept.len() > State::CHANGES_KEPT || self.bytes > if is_burst { BURST_BYTES } else { State::CHANGES_BYTES }
     }
 
     pub(super) fn since_in<'a>(
@@ -115,7 +128,19 @@ impl ChangeRing {
     }
 }
 
-/// Length of an object as JSON: less than the memory it takes, by a factor of two or three.
+/// An estimate from above of an object's memory. JSON leaves out the fields that have their defaults and the spare capacity of maps and
+/// lists, which make up most of a small object and of a Backend's endpoint.
+fn memory_bytes(object: &Object) -> usize {
+    let items = match object {
+        Object::Backend(backend) => size_of_val(backend.spec.endpoints.as_slice()),
+        // Each is a string with an allocation of its own.
+        Object::Ban(ban) => 64 * ban.spec.cidrs.len(),
+        _ => 0,
+    };
+    (8 << 10) + 3 * json_bytes(object) + 2 * items
+}
+
+/// Length of an object as JSON.
 pub(super) fn json_bytes(object: &impl Serialize) -> usize {
     // Another writer type would compile every kind's serializer again.
     serde_json::to_vec(object).map_or(0, |json| json.len())
@@ -124,6 +149,8 @@ pub(super) fn json_bytes(object: &impl Serialize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const NOW: UnixMillis = UnixMillis(1);
 
     fn change(revision: u64) -> Change {
         Change {
@@ -145,7 +172,7 @@ mod tests {
     fn returns_changes_after_revision() {
         let mut ring = ChangeRing::starting_after(7);
         for revision in 8..=10 {
-            ring.push(change(revision));
+            ring.push(change(revision), NOW);
         }
         assert_eq!(revisions(&ring, 7), [8, 9, 10]);
         assert_eq!(revisions(&ring, 9), [10]);
@@ -160,32 +187,45 @@ mod tests {
         for revision in 1..=2 * State::CHANGES_KEPT as u64 {
             let mut change = change(revision);
             change.object.meta_mut().namespace = if revision == 3 { "calm" } else { "busy" }.to_owned();
-            ring.push(change);
+            ring.push(change, NOW);
         }
         let first = |namespace| Some(ring.since_in(1, namespace).ok()?.next()?.revision);
         assert_eq!([Some("calm"), Some("busy"), None].map(first), [Some(3), None, None]);
     }
 
+    /// A change of an object whose earlier version had this many bytes.
+    fn update(revision: u64, bytes: usize) -> Change {
+        let mut before = change(revision).object;
+        before
+            .meta_mut()
+            .annotations
+            .insert("text".to_owned(), "x".repeat(bytes));
+        Change {
+            kind: ChangeKind::Modified,
+            before: Some(before),
+            ..change(revision)
+        }
+    }
+
     #[test]
-    fn size_limit_evicts_changes() {
+    fn replaced_versions_count_with_their_memory() {
+        for (bytes, kept) in [(0, 1_900..2_100), (1 << 20, 5..6)] {
+            let (mut ring, last) = (ChangeRing::default(), 2 * kept.end as u64);
+            for revision in 1..=last {
+                ring.push(update(revision, bytes), UnixMillis(revision * BURST_MS));
+            }
+            assert!(kept.contains(&ring.kept.len()), "{} of {bytes} bytes", ring.kept.len());
+            assert!(ring.bytes <= State::CHANGES_BYTES && ring.since(1).is_err());
+        }
+    }
+
+    #[test]
+    fn a_burst_stays_until_a_later_change() {
         let mut ring = ChangeRing::default();
-        let large = |revision| {
-            let mut change = change(revision);
-            let text = "x".repeat(State::CHANGES_BYTES / 4);
-            change.object.meta_mut().annotations.insert("large".to_owned(), text);
-            change
-        };
-        ring.push(change(1));
-        for revision in 2..=5 {
-            ring.push(large(revision));
-        }
-        assert_eq!(ring.since(1).err(), Some(ChangesExpired { asked: 1, oldest: 2 }));
-        assert_eq!(revisions(&ring, 2), [3, 4, 5]);
+        (1..=5_000).for_each(|revision| ring.push(update(revision, 0), NOW));
+        assert_eq!(revisions(&ring, 0).len(), 5_000);
+        ring.push(change(5_001), UnixMillis(NOW.0 + BURST_MS));
         assert!(ring.bytes <= State::CHANGES_BYTES);
-        for revision in 6..1000 {
-            ring.push(change(revision));
-        }
-        assert!(ring.since(5).is_ok());
     }
 
     #[test]
@@ -193,7 +233,7 @@ mod tests {
         let mut ring = ChangeRing::default();
         let last = State::CHANGES_KEPT as u64 + 5;
         for revision in 1..=last {
-            ring.push(change(revision));
+            ring.push(change(revision), NOW);
         }
         assert_eq!(ring.since(4).err(), Some(ChangesExpired { asked: 4, oldest: 5 }));
         assert_eq!(revisions(&ring, 5).len(), State::CHANGES_KEPT);
