@@ -90,9 +90,9 @@ pub struct Tuning {
     pub liveness_timeout: Duration,
     /// Timeout of [`crate::Consensus::propose`] and [`crate::Consensus::linearizable`], including finding a leader.
     pub request_deadline: Duration,
-    /// Bytes of log after which a snapshot is made.
+    /// Maximum bytes of log. A snapshot is made sooner if that is cheap.
     pub snapshot_log_bytes: u64,
-    /// Entries retained before a snapshot for lagging followers. Followers further behind receive the snapshot.
+    /// Entries retained before a snapshot for lagging followers, or fewer if they are large. Followers further behind receive the snapshot.
     pub entries_kept: u64,
     /// Free-space threshold in bytes. User writes are refused while any member is below it, and node reports while no
     /// majority has a third of it.

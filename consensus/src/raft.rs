@@ -1,6 +1,7 @@
 //! Runs Raft: proposals, reads, the state machine and its supervision.
 
 mod applied;
+pub(crate) mod compaction;
 pub(crate) mod context;
 pub(crate) mod disk_space;
 pub(crate) mod group;
@@ -16,5 +17,6 @@ pub(crate) mod state_machine;
 pub(crate) mod status;
 #[cfg(test)]
 mod store_suite;
+pub(crate) mod stored;
 pub(crate) mod supervisor;
 pub(crate) mod timeouts;

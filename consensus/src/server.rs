@@ -25,7 +25,7 @@ use tokio::task::JoinSet;
 
 use crate::backup::recover::Recovery;
 use crate::config::Config;
-use crate::config::error::StartError;
+use crate::config::error::{StartError, is_unwritable};
 use crate::identity::credentials::{Credentials, CredentialsError, directory};
 use crate::identity::file::{self, Identity};
 use crate::membership;
@@ -35,6 +35,7 @@ use crate::membership::renewal::{NodeKeyRotator, RotateError};
 use crate::membership::{MembershipError, finalize, key_rotation, leader, refresh, registration, renewal};
 use crate::raft::context::{Context, blocking};
 use crate::raft::group::TransferReason;
+use crate::raft::instance::Stop;
 use crate::raft::leader_contact::{self, LeaderContact};
 use crate::raft::leadership::TransferError;
 use crate::raft::propose::{Committed, ProposeError, Proposer};
@@ -43,7 +44,7 @@ use crate::raft::read::ReadError;
 use crate::raft::state_machine::SnapshotPressure;
 use crate::raft::status::Status;
 use crate::raft::supervisor::{RebuildRequest, Supervisor};
-use crate::raft::{leadership, quorum, read, status, supervisor, timeouts};
+use crate::raft::{compaction, leadership, quorum, read, status, supervisor, timeouts};
 use crate::runtime::metrics;
 use crate::runtime::tasks::Tasks;
 use crate::server::admin::Admin;
@@ -114,6 +115,7 @@ impl Consensus {
             let data_dir = config.data_dir.clone();
             let found = Identity::read(&data_dir).map_err(StartError::io(data_dir.join(file::FILE)))?;
             let identity = found.ok_or(StartError::NotInitialised { path: data_dir.clone() })?;
+            let is_upgrade = inherited.is_some();
             let (listener, peer_socket) = Listener::inherit_or_bind(inherited, address)
                 .await
                 .map_err(|source| StartError::Bind { address, source })?;
@@ -122,7 +124,7 @@ impl Consensus {
             let context = blocking(move || open(identity, config)).await??;
             let pressure = SnapshotPressure::new(context.config.tuning.snapshot_log_bytes);
             let supervisor = Supervisor::new(context.clone(), pressure.clone());
-            let store = open_store(&context, &supervisor).await?;
+            let store = open_store(&context, &supervisor, is_upgrade).await?;
             let (rebuild, rebuilds) = mpsc::channel(1);
             let components = Components::new(&context, rebuild);
 
@@ -391,34 +393,48 @@ impl Components {
             registration::announce(context.clone(), self.proposer.clone()),
         );
         tasks.spawn("format version", finalize::mark_data_directory(context.clone()));
+        tasks.spawn("compaction", compaction::run(context.clone(), pressure.clone()));
         tasks.spawn("snapshots", registration::snapshots(context.clone(), pressure));
         tasks.spawn("measurement", registration::measure(context.clone()));
     }
 }
 
-/// Opens the store, or creates it on the node's first start, and starts Raft.
-async fn open_store(context: &Arc<Context>, supervisor: &Supervisor) -> Result<Store, StartError> {
+/// Opens the store, or creates it on the node's first start, and starts Raft. `None` if the disk is full or read-only, and the state
+/// comes from a copy. An upgrade fails instead, because the old process can go on.
+async fn open_store(
+    context: &Arc<Context>,
+    supervisor: &Supervisor,
+    is_upgrade: bool,
+) -> Result<Option<Store>, StartError> {
     if context.space.check_append(context.id()).is_err() {
         // The disk filled up while the node was stopped, and opening the store needs some space.
         let context = context.clone();
         blocking(move || context.space.drop_ballast()).await?;
     }
     let fresh = !context.identity.started;
-    let store = supervisor.open(fresh).await?;
+    let store = match supervisor.open(fresh).await {
+        Err(error)
+            if !fresh && !is_upgrade && matches!(&error, StartError::Io { source, .. } if is_unwritable(source)) =>
+        {
+            supervisor.publish_copy(error).await?;
+            return check_sealing_key(context).map(|()| None);
+        }
+        opened => opened?,
+    };
     if let Err(error) = check_sealing_key(context) {
-        context.raft.close(store, None).await;
+        context.raft.close(store, Stop::Shutdown).await;
         return Err(error);
     }
     if fresh {
         let mut started = context.identity.clone();
         started.started = true;
         if let Err(source) = started.write(&context.config.data_dir) {
-            context.raft.close(store, None).await;
+            context.raft.close(store, Stop::Shutdown).await;
             let path = context.config.data_dir.join(file::FILE);
             return Err(StartError::Io { path, source });
         }
     }
-    Ok(store)
+    Ok(Some(store))
 }
 
 /// Loads the credentials and the stored member list. Blocks on the disk.

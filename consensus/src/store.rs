@@ -14,11 +14,12 @@ use self::database::Database;
 pub(crate) use self::log::LogStore;
 pub(crate) use self::snapshot::{CHUNK_LIMIT, Snapshots, StoredSnapshot};
 use self::watermark::WatermarkFile;
-use crate::config::error::StartError;
+use crate::config::error::{StartError, is_unwritable};
 
 #[cfg(test)]
 mod bounded;
 mod check;
+mod copy;
 #[cfg(test)]
 mod damage;
 mod database;
@@ -46,12 +47,21 @@ pub(crate) enum OpenError {
     Corrupted { path: PathBuf, index: u64, problem: String },
 }
 
+impl OpenError {
+    /// Whether the disk is full or read-only, so that the store may still be read.
+    pub(crate) fn is_unwritable(&self) -> bool {
+        matches!(self, OpenError::Io { source, .. } if is_unwritable(source))
+    }
+}
+
 /// An open store.
 pub(crate) struct Store {
     pub(crate) log: LogStore,
     pub(crate) snapshots: Arc<Snapshots>,
     database: Arc<Database>,
     writer: writer::Handle,
+    /// The directory of a temporary copy.
+    copy: Option<tempfile::TempDir>,
 }
 
 impl Store {
@@ -82,6 +92,8 @@ impl Store {
         let damaged = |source: std::io::Error| check::damaged(&path, acknowledged, source);
         let database = Arc::new(Database::open(&path).map_err(damaged)?);
         let found = check::check(&database, acknowledged)?;
+        let live_bytes = found.bytes + found.manifest.as_ref().map_or(0, |manifest| manifest.bytes);
+        database.estimate_removed_bytes(live_bytes).map_err(io(&path))?;
         let snapshots = Snapshots::new(database.clone(), found.manifest.clone());
         let (log, writer) = log::open(database.clone(), watermark_file, found);
         Ok(Store {
@@ -89,6 +101,7 @@ impl Store {
             snapshots,
             database,
             writer,
+            copy: None,
         })
     }
 
@@ -96,6 +109,7 @@ impl Store {
     pub(crate) fn close(self) {
         self.writer.stop();
         self.database.close();
+        drop(self.copy);
     }
 }
 

@@ -6,15 +6,15 @@ use std::path::Path;
 use futures_util::stream;
 use guideway_model::NodeId;
 use guideway_model::state::Applied;
+use openraft::RaftLogReader;
 use openraft::storage::RaftStateMachine;
-use openraft::{RaftLogReader, StorageHelper};
 use tokio::sync::watch;
 
 use crate::config::error::StartError;
 use crate::identity::file::Identity;
 use crate::raft::context::blocking;
-use crate::raft::state_machine::{SnapshotPressure, StateMachine};
-use crate::store::Store;
+use crate::raft::stored;
+use crate::store::{OpenError, Store};
 
 /// An exclusively opened data directory, with its whole log applied.
 ///
@@ -27,6 +27,8 @@ pub struct Stopped {
     /// The stored commit index.
     pub(crate) committed: u64,
     pub(crate) voters: BTreeSet<NodeId>,
+    /// Why the disk takes no writes, if `store` is a copy for that reason.
+    pub(crate) unwritable: Option<StartError>,
 }
 
 impl Stopped {
@@ -40,7 +42,15 @@ impl Stopped {
             path: data_dir.to_owned(),
         })?;
         let path = data_dir.to_owned();
-        let store = blocking(move || Store::open(&path, false)).await??;
+        let open = move || match Store::open(&path, false) {
+            Err(error) if error.is_unwritable() => match Store::open_copy(&path) {
+                Ok(copy) => Ok((copy, Some(error.into()))),
+                Err(OpenError::Io { .. }) => Err(error),
+                Err(corrupted) => Err(corrupted),
+            },
+            opened => opened.map(|store| (store, None)),
+        };
+        let (store, unwritable) = blocking(open).await??;
         match read(&store, identity.node).await {
             Ok((applied, committed, voters)) => Ok(Stopped {
                 store,
@@ -48,6 +58,7 @@ impl Stopped {
                 applied,
                 committed,
                 voters,
+                unwritable,
             }),
             Err(problem) => {
                 blocking(move || store.close()).await?;
@@ -74,18 +85,8 @@ impl Stopped {
 async fn read(store: &Store, node: NodeId) -> Result<(Applied, u64, BTreeSet<NodeId>), String> {
     let text = |error: &dyn std::fmt::Display| error.to_string();
     let (published, watched) = watch::channel(Applied::default());
-    let mut machine = StateMachine::new(
-        store.snapshots.clone(),
-        published.into(),
-        SnapshotPressure::new(u64::MAX),
-    );
+    let (mut machine, voters) = stored::apply_committed(store, node, published.into()).await?;
     let mut log = store.log.clone();
-    let found = StorageHelper::new(&mut log, &mut machine)
-        .with_id(node.0)
-        .get_initial_state()
-        .await;
-    let found = found.map_err(|error| text(&error))?;
-    let voters = found.membership_state.effective().voter_ids().map(NodeId).collect();
     let (applied, _) = machine.applied_state().await.map_err(|error| text(&error))?;
     let committed = applied.map_or(0, |applied| applied.index);
     let first = applied.map_or(0, |applied| applied.index + 1);

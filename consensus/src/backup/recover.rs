@@ -188,8 +188,12 @@ impl Stopped {
     ///
     /// # Errors
     /// The node is not a member, or the store cannot be written.
-    pub async fn recover(self, peer_address: &str) -> Result<Loss, RecoverError> {
+    pub async fn recover(mut self, peer_address: &str) -> Result<Loss, RecoverError> {
         let loss = self.loss()?;
+        if let Some(error) = self.unwritable.take() {
+            self.close().await;
+            return Err(error.into());
+        }
         let rebuilt = rebuild(&self.store, self.node, peer_address, &self.applied.state).await;
         self.close().await;
         rebuilt.map_err(RecoverError::Store)?;

@@ -1,9 +1,14 @@
 //! Startup errors.
 
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use crate::identity::credentials::CredentialsError;
+
+/// The advice for data that is proven to be damaged.
+const REJOIN: &str = "if the other nodes have a quorum, remove this node with `guideway remove`, move its data directory aside and join \
+                      again; otherwise restore a backup into another directory";
 
 /// Why a node did not start.
 #[derive(Debug, thiserror::Error)]
@@ -15,9 +20,7 @@ pub enum StartError {
         path: PathBuf,
     },
     /// The node's key or certificate cannot be loaded or issued.
-    #[error(
-        "failed to load the `identity` directory: {0}; restore it, or remove this node from the cluster, empty the data directory and join again"
-    )]
+    #[error("failed to load the `identity` directory: {0}{remedy}", remedy = credentials_remedy(_0))]
     Credentials(#[from] CredentialsError),
     /// This node's Secret encryption key differs from the cluster's.
     #[error(
@@ -40,7 +43,7 @@ pub enum StartError {
         source: std::io::Error,
     },
     /// A file in the data directory cannot be read or written.
-    #[error("{path:?}: {source}")]
+    #[error("{path:?}: {source}{}", io_remedy(source))]
     Io {
         /// The file's path.
         path: PathBuf,
@@ -48,9 +51,7 @@ pub enum StartError {
         source: std::io::Error,
     },
     /// The store has lost acknowledged data, or cannot be read.
-    #[error(
-        "the store {path:?} is corrupt at log index {index}: {problem}; restore the data directory, or remove this node from the cluster, empty the directory and join again"
-    )]
+    #[error("the store {path:?} is corrupt at log index {index}: {problem}; {REJOIN}")]
     Corrupted {
         /// File or directory.
         path: PathBuf,
@@ -78,5 +79,46 @@ impl StartError {
     pub(crate) fn io(path: impl Into<PathBuf>) -> impl FnOnce(std::io::Error) -> StartError {
         let path = path.into();
         move |source| StartError::Io { path, source }
+    }
+}
+
+/// Whether a write failed because its disk is full or read-only.
+pub(crate) fn is_unwritable(error: &std::io::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::ReadOnlyFilesystem
+    )
+}
+
+fn io_remedy(error: &std::io::Error) -> &'static str {
+    match error.kind() {
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
+            "; free space on that file system, but keep the files of the data directory"
+        }
+        ErrorKind::ReadOnlyFilesystem => "; repair that file system, and mount it read-write",
+        ErrorKind::PermissionDenied => "; give the node's user the data directory",
+        _ => "",
+    }
+}
+
+fn credentials_remedy(error: &CredentialsError) -> String {
+    let is_damaged = match error {
+        CredentialsError::Io { source, .. }
+            if !matches!(
+                source.kind(),
+                ErrorKind::NotFound | ErrorKind::InvalidData | ErrorKind::UnexpectedEof
+            ) =>
+        {
+            return io_remedy(source).to_owned();
+        }
+        CredentialsError::Io { .. } | CredentialsError::Damaged { .. } => true,
+        CredentialsError::NoSealingKey { .. } | CredentialsError::SealingKey { .. } | CredentialsError::Sign(_) => {
+            false
+        }
+    };
+    if is_damaged {
+        format!("; restore the file, or {REJOIN}")
+    } else {
+        String::new()
     }
 }

@@ -45,7 +45,7 @@ pub(crate) struct DiskLatency {
     pub(crate) median: Duration,
     /// The most recent sync.
     pub(crate) last: Duration,
-    /// How long the sync in progress has been running; zero if there is none.
+    /// How long the write or sync in progress has been running; zero if there is none.
     pub(crate) running: Duration,
     /// Time since the last sync ended.
     pub(crate) idle: Duration,

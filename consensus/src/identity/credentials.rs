@@ -117,6 +117,8 @@ struct Shared {
     /// The API's floating addresses, which the certificate names too. Held while a certificate is changed, so that file
     /// and use agree.
     changing: Mutex<Vec<IpAddr>>,
+    /// The certificate in use, in PEM, until it has been written.
+    unsaved: Mutex<Option<String>>,
 }
 
 impl Credentials {
@@ -126,9 +128,13 @@ impl Credentials {
         let keyring = Arc::new(Keyring::load(&dir)?);
         let sealing = Sealing::shared(keyring.sealing().clone());
         let key = dir.key()?;
-        let certificate = issue(keyring.active(), &subject, &key, life)?;
-        dir.write(directory::NODE_CERTIFICATE, &certificate.0)?;
-        Ok(Credentials {
+        let certificate = issue(
+            keyring.active(),
+            &subject,
+            &key,
+            Validity::starting(UnixTime::now(), life),
+        )?;
+        let credentials = Credentials {
             shared: Arc::new(Shared {
                 dir,
                 at_start: keyring.clone(),
@@ -138,8 +144,22 @@ impl Credentials {
                 life,
                 current: watch::Sender::new(Arc::new(certificate.1)),
                 changing: Mutex::default(),
+                unsaved: Mutex::new(Some(certificate.0)),
             }),
-        })
+        };
+        credentials.save_certificate();
+        Ok(credentials)
+    }
+
+    /// Writes the certificate in use, unless its file has it. Only local commands read that file, so the node goes on without it when
+    /// the disk is full or read-only. Blocks on the disk.
+    pub(crate) fn save_certificate(&self) {
+        let mut unsaved = self.shared.unsaved.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(pem) = unsaved.as_ref() else { return };
+        match self.shared.dir.write(directory::NODE_CERTIFICATE, pem) {
+            Ok(()) => *unsaved = None,
+            Err(error) => tracing::warn!(%error, "failed to save the node certificate; retrying in a minute"),
+        }
     }
 
     /// Watches the current certificate.
@@ -173,7 +193,7 @@ impl Credentials {
         let floating = shared.changing.lock().unwrap_or_else(PoisonError::into_inner);
         keyring.store(&shared.dir)?;
         if keyring.active().fingerprint() != self.keyring().active().fingerprint() {
-            self.install_from(keyring.active(), &shared.dir.key()?, &floating)?;
+            self.install_from(keyring.active(), &shared.dir.key()?, &floating, UnixTime::now())?;
         }
         shared.sealing.replace(keyring.sealing().clone());
         shared.keyring.send_replace(Arc::new(keyring));
@@ -190,10 +210,10 @@ impl Credentials {
         self.shared.life
     }
 
-    /// Reissues and installs the certificate for the current key. Blocks on the disk.
-    pub(crate) fn renew(&self) -> Result<Arc<NodeCertificate>, CredentialsError> {
-        let key = self.shared.dir.key()?;
-        self.set_key(&key)
+    /// Reissues and installs the certificate for the current key, valid from `now`. Blocks on the disk.
+    pub(crate) fn renew(&self, now: UnixTime) -> Result<Arc<NodeCertificate>, CredentialsError> {
+        let floating = self.shared.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        self.install_from(self.keyring().active(), &self.shared.dir.key()?, &floating, now)
     }
 
     /// Generates a key for [`Credentials::set_key`].
@@ -204,13 +224,15 @@ impl Credentials {
     /// Uses this key from now on. Blocks on the disk.
     pub(crate) fn set_key(&self, key: &Key) -> Result<Arc<NodeCertificate>, CredentialsError> {
         let floating = self.shared.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        // Write the key first: after a crash between the writes, the next start issues a certificate for the stored key.
+        self.shared.dir.write_secret(directory::NODE_KEY, &key.pem())?;
         self.install(key, &floating)
     }
 
     /// Makes the certificate name these floating addresses, in place of the previous ones. Blocks on the disk.
     ///
     /// # Errors
-    /// The new certificate could not be signed or stored; the previous one stays in use.
+    /// The new certificate could not be signed; the previous one stays in use.
     pub fn set_floating_addresses(&self, addresses: Vec<IpAddr>) -> Result<(), CredentialsError> {
         let mut floating = self.shared.changing.lock().unwrap_or_else(PoisonError::into_inner);
         if *floating != addresses {
@@ -221,7 +243,7 @@ impl Credentials {
     }
 
     fn install(&self, key: &Key, floating: &[IpAddr]) -> Result<Arc<NodeCertificate>, CredentialsError> {
-        self.install_from(self.keyring().active(), key, floating)
+        self.install_from(self.keyring().active(), key, floating, UnixTime::now())
     }
 
     fn install_from(
@@ -229,15 +251,14 @@ impl Credentials {
         authority: &Authority,
         key: &Key,
         floating: &[IpAddr],
+        now: UnixTime,
     ) -> Result<Arc<NodeCertificate>, CredentialsError> {
         let shared = &self.shared;
         let mut subject = shared.subject.clone();
         subject.ips.extend(floating);
-        let (pem, certificate) = issue(authority, &subject, key, shared.life)?;
-        // Write the key first: after a crash between the writes, the next start issues a certificate for the stored
-        // key.
-        shared.dir.write_secret(directory::NODE_KEY, &key.pem())?;
-        shared.dir.write(directory::NODE_CERTIFICATE, &pem)?;
+        let (pem, certificate) = issue(authority, &subject, key, Validity::starting(now, shared.life))?;
+        *shared.unsaved.lock().unwrap_or_else(PoisonError::into_inner) = Some(pem);
+        self.save_certificate();
         let certificate = Arc::new(certificate);
         shared.current.send_replace(certificate.clone());
         Ok(certificate)
@@ -249,9 +270,8 @@ fn issue(
     authority: &Authority,
     subject: &NodeSubject,
     key: &Key,
-    life: Duration,
+    validity: Validity,
 ) -> Result<(String, NodeCertificate), CredentialsError> {
-    let validity = Validity::starting(UnixTime::now(), life);
     let pem = authority
         .issue_node(subject, &key.public(), validity)
         .map_err(CredentialsError::Sign)?;

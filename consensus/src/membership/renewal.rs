@@ -52,7 +52,8 @@ pub(crate) async fn renew(context: Arc<Context>) {
     loop {
         let ends = credentials.current().not_after;
         metrics::certificate(ends.as_secs());
-        let left = ends.as_secs().saturating_sub(UnixTime::now().as_secs());
+        let now = UnixTime::now();
+        let left = ends.as_secs().saturating_sub(now.as_secs());
         let left = Duration::from_secs(left).saturating_sub(credentials.life() / 3);
         // A certificate that was signed while the clock was ahead may not be valid yet for peers.
         let is_early = left > credentials.life() * 2 / 3 + POLL_INTERVAL;
@@ -60,10 +61,12 @@ pub(crate) async fn renew(context: Arc<Context>) {
             if context.shutdown.pause(left.min(POLL_INTERVAL)).await {
                 return;
             }
+            let saving = credentials.clone();
+            drop(blocking(move || saving.save_certificate()).await);
             continue;
         }
         let renewing = credentials.clone();
-        match blocking(move || renewing.renew()).await {
+        match blocking(move || renewing.renew(now)).await {
             Ok(Ok(renewed)) => {
                 metrics::certificate_signed("renewed");
                 tracing::info!(not_after = renewed.not_after.as_secs(), "node certificate renewed");

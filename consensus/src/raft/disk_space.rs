@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -67,6 +67,8 @@ pub(crate) struct DiskSpace {
     mark_bytes: u64,
     ballast_bytes: u64,
     free_bytes: AtomicU64,
+    /// On a read-only disk the ballast fails at every sample.
+    has_warned: AtomicBool,
     reports: Mutex<BTreeMap<u64, (SpaceReport, Instant)>>,
 }
 
@@ -79,6 +81,7 @@ impl DiskSpace {
             ballast_bytes,
             // Makes the first sample count as a decrease.
             free_bytes: AtomicU64::new(u64::MAX),
+            has_warned: AtomicBool::new(false),
             reports: Mutex::default(),
         };
         space.sample();
@@ -98,6 +101,7 @@ impl DiskSpace {
                 }
                 if free >= self.mark_bytes + 2 * self.ballast_bytes
                     && let Err(error) = self.create_ballast()
+                    && !self.has_warned.swap(true, Ordering::Relaxed)
                 {
                     tracing::warn!(path = ?self.data_dir, %error, "failed to create the ballast file");
                 }

@@ -1,8 +1,9 @@
 //! The current openraft instance, which the supervisor replaces whenever it reopens the store.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use guideway_model::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 
@@ -34,8 +35,22 @@ pub(crate) struct Running {
 /// The failure reason and the last metrics, kept while Raft is stopped.
 #[derive(Default)]
 struct Down {
-    problem: Option<String>,
+    stop: Stop,
     last_metrics: Option<RaftMetrics>,
+    /// The voters in a store that could only be read, on which Raft has not run yet.
+    stored_voters: Vec<NodeId>,
+}
+
+/// Why Raft does not run.
+#[derive(Clone, Debug, Default)]
+pub(crate) enum Stop {
+    /// The node is starting or shutting down.
+    #[default]
+    Shutdown,
+    /// The store is closed on purpose, for this reason.
+    Planned(&'static str),
+    /// The store has failed with this error.
+    Failed(String),
 }
 
 impl RaftInstance {
@@ -49,21 +64,36 @@ impl RaftInstance {
         self.running().ok_or_else(|| self.problem())
     }
 
-    /// The store's error, while Raft is stopped.
+    /// Why Raft is stopped, unless the node is starting or shutting down.
     pub(crate) fn problem(&self) -> Option<String> {
-        self.down.lock().unwrap_or_else(PoisonError::into_inner).problem.clone()
+        match &self.down().stop {
+            Stop::Shutdown => None,
+            Stop::Planned(reason) => Some((*reason).to_owned()),
+            Stop::Failed(problem) => Some(problem.clone()),
+        }
+    }
+
+    /// The error of a store that has failed.
+    pub(crate) fn failure(&self) -> Option<String> {
+        match &self.down().stop {
+            Stop::Shutdown | Stop::Planned(_) => None,
+            Stop::Failed(problem) => Some(problem.clone()),
+        }
+    }
+
+    pub(crate) fn stored_voters(&self) -> Vec<NodeId> {
+        self.down().stored_voters.clone()
+    }
+
+    pub(super) fn set_stored_voters(&self, voters: Vec<NodeId>) {
+        self.down().stored_voters = voters;
     }
 
     /// Raft's metrics; its last ones while it does not run.
     pub(crate) fn metrics(&self) -> Option<RaftMetrics> {
         match self.running() {
             Some(running) => Some(running.metrics()),
-            None => self
-                .down
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .last_metrics
-                .clone(),
+            None => self.down().last_metrics.clone(),
         }
     }
 
@@ -77,16 +107,16 @@ impl RaftInstance {
     }
 
     pub(super) fn set_running(&self, running: Running) {
-        self.down.lock().unwrap_or_else(PoisonError::into_inner).problem = None;
+        self.down().stop = Stop::default();
         self.running.send_replace(Some(running));
     }
 
-    /// Stops Raft and closes its store; `problem` is the reason, or `None` for a shutdown.
-    pub(crate) async fn close(&self, store: Store, problem: Option<String>) {
+    /// Stops Raft and closes its store.
+    pub(crate) async fn close(&self, store: Store, stop: Stop) {
         let running = self.running();
         {
-            let mut down = self.down.lock().unwrap_or_else(PoisonError::into_inner);
-            down.problem = problem;
+            let mut down = self.down();
+            down.stop = stop;
             down.last_metrics = running.as_ref().map(Running::metrics);
         }
         self.running.send_replace(None);
@@ -104,7 +134,11 @@ impl RaftInstance {
 
     /// Records why Raft failed to restart.
     pub(crate) fn set_problem(&self, problem: String) {
-        self.down.lock().unwrap_or_else(PoisonError::into_inner).problem = Some(problem);
+        self.down().stop = Stop::Failed(problem);
+    }
+
+    fn down(&self) -> MutexGuard<'_, Down> {
+        self.down.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

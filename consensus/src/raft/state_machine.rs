@@ -33,6 +33,14 @@ const LONGEST_WAIT_FOR_PAUSE: Duration = Duration::from_secs(60);
 /// wait milliseconds for the next scheduler tick, and snapshots are not urgent.
 const SNAPSHOT_TIME_SLICE: Duration = Duration::from_micros(400);
 
+/// Bytes of log that are worth a snapshot, however small the state is. sled keeps most of the log in memory.
+const MIN_LOG_BYTES: u64 = 8 << 20;
+/// Bytes of log that stay before a snapshot, however small the state is.
+const MIN_KEPT_BYTES: u64 = 1 << 20;
+
+/// An entry of this size takes milliseconds to apply, and so leaves the threads of Raft and the transport.
+const LARGE_ENTRY_BYTES: usize = 32 << 10;
+
 /// Maximum entries applied before the state is published and proposers get their results.
 const APPLY_SLICE: usize = 256;
 
@@ -67,13 +75,25 @@ pub(crate) struct SnapshotBuilder {
 }
 
 impl SnapshotPressure {
-    /// A snapshot is due after `limit` bytes of log.
+    /// The log stays within `limit` bytes.
     pub(crate) fn new(limit: u64) -> Arc<SnapshotPressure> {
         Arc::new(SnapshotPressure {
             limit,
             due: Notify::new(),
             changes: watch::Sender::new(0),
         })
+    }
+
+    /// Bytes of log that stay before a snapshot of this size. A follower that lags further gets the snapshot.
+    pub(crate) fn kept_bytes(&self, snapshot_bytes: u64) -> u64 {
+        (snapshot_bytes / 8).max(MIN_KEPT_BYTES).min(self.limit / 4)
+    }
+
+    /// Bytes of log after a snapshot of this size at which the next is due.
+    fn threshold(&self, snapshot_bytes: u64) -> u64 {
+        snapshot_bytes
+            .max(MIN_LOG_BYTES)
+            .min(self.limit - self.kept_bytes(snapshot_bytes))
     }
 
     /// Waits until a snapshot is due.
@@ -123,16 +143,22 @@ impl StateMachine {
         StateMachine { entries, ..self }
     }
 
-    fn apply_entry(&mut self, entry: Entry) -> io::Result<Outcome> {
+    async fn apply_entry(&mut self, entry: Entry) -> io::Result<Outcome> {
         let outcome = match entry.payload {
             EntryPayload::Blank => Outcome::Done,
             EntryPayload::Normal(Payload(bytes)) => {
-                let proposal = wire::decode_proposal(&bytes).map_err(|error| {
-                    let problem = format!("failed to apply log entry {}: {error}", entry.log_id.index);
-                    io::Error::new(io::ErrorKind::Unsupported, problem)
-                })?;
                 self.bytes_since_snapshot += bytes.len() as u64;
-                Arc::make_mut(&mut self.state).apply((self.entries)(proposal))
+                let index = entry.log_id.index;
+                if bytes.len() < LARGE_ENTRY_BYTES {
+                    apply_proposal(&mut self.state, &self.entries, index, &bytes)?
+                } else {
+                    let (mut state, entries) = (self.state.clone(), self.entries.clone());
+                    let work =
+                        move || apply_proposal(&mut state, &entries, index, &bytes).map(|outcome| (state, outcome));
+                    let (state, outcome) = tokio::task::spawn_blocking(work).await.map_err(io::Error::other)??;
+                    self.state = state;
+                    outcome
+                }
             }
             EntryPayload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(entry.log_id), membership);
@@ -167,11 +193,22 @@ impl StateMachine {
             0
         };
         (self.pressure.changes).send_if_modified(|known| std::mem::replace(known, changes) != changes);
-        if self.bytes_since_snapshot >= self.pressure.limit {
+        let snapshot_bytes = self.snapshots.extent().map_or(0, |(_, bytes)| bytes);
+        if self.bytes_since_snapshot >= self.pressure.threshold(snapshot_bytes) {
             self.bytes_since_snapshot = 0;
             self.pressure.due.notify_one();
         }
     }
+}
+
+fn apply_proposal(state: &mut Arc<State>, entries: &Entries, index: u64, bytes: &[u8]) -> io::Result<Outcome> {
+    let proposal = wire::decode_proposal(bytes).map_err(|error| {
+        io::Error::new(
+            io::ErrorKind::Unsupported,
+            format!("failed to apply log entry {index}: {error}"),
+        )
+    })?;
+    Ok(Arc::make_mut(state).apply(entries(proposal)))
 }
 
 impl RaftStateMachine<Types> for StateMachine {
@@ -190,7 +227,7 @@ impl RaftStateMachine<Types> for StateMachine {
         let mut since_publish = 0;
         while let Some(entry) = entries.next().await {
             let (entry, responder) = entry?;
-            let outcome = self.apply_entry(entry)?;
+            let outcome = self.apply_entry(entry).await?;
             answers.extend(responder.map(|responder| (responder, outcome)));
             since_publish += 1;
             if since_publish == APPLY_SLICE {

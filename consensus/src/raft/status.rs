@@ -59,7 +59,7 @@ const STATS_TIMEOUT: Duration = Duration::from_millis(500);
 /// This node's view of the Raft group.
 pub(crate) fn status(context: &Context) -> Status {
     let metrics = context.raft.metrics();
-    let (voters, learners) = metrics.as_ref().map(members).unwrap_or_default();
+    let (voters, learners) = (metrics.as_ref()).map_or_else(|| (context.raft.stored_voters(), Vec::new()), members);
     let role = metrics.as_ref().map_or(Role::Learner, |metrics| match metrics.state {
         ServerState::Leader => Role::Leader,
         ServerState::Follower | ServerState::Candidate => Role::Follower,

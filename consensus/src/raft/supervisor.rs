@@ -8,7 +8,8 @@
 //!     ├── suspended for an upgrade ──► closed ── resumed ──► running
 //!     └── the quorum is lost permanently ──► rebuilt for this node alone ──► running
 //! ```
-//! While Raft is down the node's last state stays published and its transport answers pings.
+//! While Raft is down the node's last state stays published and its transport answers pings. A node that starts on a full or read-only
+//! disk begins there, with the state from a copy of its store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,12 +19,12 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::config::error::StartError;
 use crate::raft::context::{Context, blocking};
-use crate::raft::instance::{Raft, Running};
-use crate::raft::rebuild;
+use crate::raft::instance::{Raft, Running, Stop};
 use crate::raft::state_machine::{SnapshotPressure, StateMachine};
+use crate::raft::{rebuild, stored};
 use crate::runtime::metrics;
 use crate::runtime::raft_types::RaftServerMetrics;
-use crate::store::Store;
+use crate::store::{OpenError, Store};
 use crate::transport::network::Network;
 
 /// First and longest pause before the store is opened again.
@@ -87,14 +88,40 @@ impl Supervisor {
         }
     }
 
-    /// Runs until the node stops; the store is closed when it returns.
+    /// Publishes the committed state of a store that cannot be opened for writing, because of `unwritable`.
+    pub(crate) async fn publish_copy(&self, unwritable: StartError) -> Result<(), StartError> {
+        let context = &self.context;
+        let data_dir = context.config.data_dir.clone();
+        let copy = match blocking(move || Store::open_copy(&data_dir)).await? {
+            Ok(copy) => copy,
+            Err(error @ OpenError::Io { .. }) => {
+                tracing::error!(%error, "failed to read the store from a temporary copy");
+                return Err(unwritable);
+            }
+            Err(corrupted) => return Err(corrupted.into()),
+        };
+        let read = stored::apply_committed(&copy, context.node_id(), context.applied.sender()).await;
+        blocking(move || copy.close()).await?;
+        let (_, voters) = read.map_err(|problem| StartError::Raft { problem })?;
+        tracing::error!(error = %unwritable, "the store cannot be written; serving its last configuration, and retrying");
+        metrics::store_failed();
+        context.raft.set_stored_voters(Vec::from_iter(voters));
+        context.raft.set_problem(unwritable.to_string());
+        Ok(())
+    }
+
+    /// Runs until the node stops; the store is closed when it returns. Without a `store`, it begins by opening one.
     pub(crate) async fn supervise(
         self,
-        store: Store,
+        store: Option<Store>,
         mut rebuilds: mpsc::Receiver<RebuildRequest>,
         mut suspensions: mpsc::Receiver<Suspension>,
     ) {
-        let mut store = store;
+        let store = match store {
+            Some(store) => Some(store),
+            None => self.reopen().await,
+        };
+        let Some(mut store) = store else { return };
         loop {
             let ended = tokio::select! {
                 problem = self.failure() => Ended::Failed(problem),
@@ -126,7 +153,10 @@ impl Supervisor {
                 metrics::store_failed();
             }
             let failed = problem.is_some();
-            self.context.raft.close(store, problem).await;
+            self.context
+                .raft
+                .close(store, problem.map_or(Stop::Shutdown, Stop::Failed))
+                .await;
             if !failed {
                 return;
             }
@@ -143,8 +173,8 @@ impl Supervisor {
         if closed.is_closed() {
             return Some(store);
         }
-        let problem = "the node is being upgraded in place; try again".to_owned();
-        self.context.raft.close(store, Some(problem)).await;
+        let stop = Stop::Planned("the node is being upgraded in place; try again");
+        self.context.raft.close(store, stop).await;
         self.context.contact.suspend();
         closed.send(()).ok();
         let mut stopping = self.context.shutdown.subscribe();
@@ -168,8 +198,8 @@ impl Supervisor {
     /// Stops Raft, makes this node the only one, and starts Raft again.
     async fn rebuild(&self, store: Store, request: RebuildRequest) -> Option<Store> {
         tracing::warn!("forced recovery requested by an operator; this node becomes the only member");
-        let problem = "the cluster is being rebuilt from this node".to_owned();
-        self.context.raft.close(store, Some(problem)).await;
+        let stop = Stop::Planned("the cluster is being rebuilt from this node");
+        self.context.raft.close(store, stop).await;
         let rebuilt = rebuild::rebuild_store(&self.context).await;
         if let Err(error) = &rebuilt {
             tracing::error!(%error, "failed to rebuild the store; reopening it as it is");

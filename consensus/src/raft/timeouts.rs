@@ -29,6 +29,9 @@ const PING_TIMEOUT: Duration = Duration::from_secs(3);
 /// An idle log is synced this often while its disk counts as slow, so that a recovery is noticed without writes.
 const DISK_PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The same for a fast disk, so that it is noticed without writes when it hangs or turns read-only.
+const IDLE_PROBE_INTERVAL: Duration = Duration::from_secs(10);
+
 /// The shortest time between two log lines about latency, and the time after which an unchanged warning is repeated.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 const REMINDER_INTERVAL: Duration = Duration::from_secs(600);
@@ -169,7 +172,7 @@ async fn measure(context: &Context, node: NodeId) -> NodeId {
     node
 }
 
-/// Takes another sample of an idle disk: at once if the last one contradicts the median, now and then if both are slow.
+/// Takes another sample of an idle disk: at once if the last one contradicts the median, and otherwise now and then.
 fn probe_disk(context: &Context) {
     let Some(running) = context.raft.running() else { return };
     let disk = running.log.latency();
@@ -182,7 +185,7 @@ fn probe_disk(context: &Context) {
             != Headroom::Ample
     };
     let interval = match (is_slow(disk.median), is_slow(disk.last)) {
-        (false, false) => return,
+        (false, false) => IDLE_PROBE_INTERVAL,
         (true, true) => DISK_PROBE_INTERVAL,
         (true, false) | (false, true) => PING_INTERVAL / 2,
     };

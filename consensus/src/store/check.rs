@@ -26,21 +26,24 @@ pub(crate) struct Contents {
 
 /// Classifies a database error as corruption or as an I/O failure.
 pub(crate) fn damaged(path: &Path, acknowledged: Watermark, source: io::Error) -> OpenError {
-    match source.kind() {
-        // sled says `InvalidData` for a page it cannot read and `Other` for what it does not expect in its files; the
-        // rest comes from the operating system.
-        io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidInput => {
-            OpenError::Corrupted {
-                path: path.join("db"),
-                index: acknowledged.last.index().unwrap_or_default(),
-                problem: source.to_string(),
-            }
-        }
-        _ => OpenError::Io {
-            path: path.to_owned(),
-            source,
-        },
+    if is_damage(&source) {
+        return OpenError::Corrupted {
+            path: path.join("db"),
+            index: acknowledged.last.index().unwrap_or_default(),
+            problem: source.to_string(),
+        };
     }
+    let path = path.to_owned();
+    OpenError::Io { path, source }
+}
+
+/// These are sled's errors for what it cannot read or does not expect in its files. The rest comes from the operating system, and
+/// says nothing about the data.
+fn is_damage(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidInput
+    )
 }
 
 /// Checks the store against its watermark, and truncates a torn tail that was never acknowledged.
@@ -86,10 +89,11 @@ fn check_log(database: &Database, acknowledged: Watermark, found: &mut Contents)
         .entries_from(next)
         .map_err(|error| damaged(database.path(), acknowledged, error))?
     {
-        match entry
-            .map_err(|error| error.to_string())
-            .and_then(|(index, bytes)| read(next, index, bytes))
-        {
+        let entry = match entry {
+            Err(error) if !is_damage(&error) => return Err(damaged(database.path(), acknowledged, error)),
+            entry => entry.map_err(|error| error.to_string()),
+        };
+        match entry.and_then(|(index, bytes)| read(next, index, bytes)) {
             Ok((log_id, bytes)) => {
                 found.last = Some(log_id);
                 found.bytes += bytes;
@@ -158,9 +162,18 @@ fn check_snapshot(database: &Database, found: &Contents) -> Result<(), OpenError
         let chunk = database.chunk(manifest.id, number);
         let whole = chunk.and_then(|chunk| match chunk {
             Some(chunk) => snapshot::check_chunk(&chunk, number),
-            None => Err(io::Error::other(format!("chunk {number} of the snapshot is missing"))),
+            None => Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("chunk {number} of the snapshot is missing"),
+            )),
         });
-        whole.map_err(|error| corrupted(database, index, format!("snapshot up to {index}: {error}")))?;
+        whole.map_err(|source| match is_damage(&source) {
+            true => corrupted(database, index, format!("snapshot up to {index}: {source}")),
+            false => OpenError::Io {
+                path: database.path().to_owned(),
+                source,
+            },
+        })?;
     }
     Ok(())
 }

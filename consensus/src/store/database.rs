@@ -4,26 +4,31 @@
 //! - Its `flush` waits for `sync_file_range`, which leaves the disk's cache and the file's size out. [`Database::sync`]
 //!   calls `fdatasync` on the same file after it. The directory is synced once, when the files are made.
 //! - It never syncs its settings file, and refuses to open with a torn one. [`Database::open`] syncs the file, and removes
-//!   it if a power cut came first: sled writes it again from the constants here.
+//!   it if a power cut came first: sled writes it again from the constants here. It also refuses the half-written page
+//!   table that a full disk or a kill leaves, so that is removed too.
 //! - A page that is longer than a quarter of a segment goes into a file of its own that sled never syncs. Values are
 //!   therefore split into pieces, so that a page full of them stays below that.
-//! - It gives the space of removed pages back to itself, not to the file system: the file stays as large as it has
-//!   been. 1 000 000 entries of 400 bytes, written and purged, leave 21 MiB when 10 000 are kept and 408 MiB (peak: 200
-//!   000).
+//! - It gives the space of removed pages back to itself, not to the file system, and its cache evicts pages so late that it may
+//!   hold all live data. [`Database::compact`] returns both.
 //! - Unless it is flushed it writes a whole segment with one call, which keeps a core from relay threads for
 //!   milliseconds. The log is synced as it is written; a snapshot is flushed bit by bit, while it is written and while
 //!   it is removed.
 //! - It may panic when its files are corrupt; [`Database::open`] turns that into an error.
+
+mod compaction;
+mod files;
 
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
-use std::sync::{PoisonError, RwLock};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use bytes::{Bytes, BytesMut};
+
+pub(super) use self::files::copy_files;
 
 /// Segment size; a quarter of it bounds a page.
 const SEGMENT: usize = 2 << 20;
@@ -36,58 +41,52 @@ const _: () = assert!(20 * (PIECE + 64) < SEGMENT / 4);
 /// Snapshot pieces deleted between two flushes, because sled rewrites the remainder of their pages.
 const REMOVAL_BATCH: usize = 4;
 
-/// Memory for pages; the log's tail is kept in memory elsewhere.
-const CACHE: u64 = 16 << 20;
-
-/// How long [`Database::open`] waits for the lock that threads of a database closed a moment ago may still hold.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// sled's settings file: its version and segment size, and their CRC-32.
-const SETTINGS: &str = "conf";
+/// Memory for pages. The log's tail is kept in memory elsewhere, and the rest is rarely read.
+const CACHE: u64 = 1 << 20;
 
 /// An open database. All calls block on the disk.
 pub(crate) struct Database {
     path: PathBuf,
-    file: File,
+    /// Each write holds the read lock.
     trees: RwLock<Option<Trees>>,
+    /// The keys that have been written since a compaction began; `None` while there is none.
+    changed_keys: Mutex<Option<ChangedKeys>>,
+    removed_bytes: AtomicU64,
 }
+
+type ChangedKeys = BTreeSet<(Tree, Vec<u8>)>;
 
 #[derive(Clone)]
 struct Trees {
     database: sled::Db,
+    file: Arc<File>,
     log: sled::Tree,
     meta: sled::Tree,
     snapshot: sled::Tree,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Tree {
+    Log,
+    Meta,
+    Snapshot,
+}
+
 impl Database {
     /// Opens the database in `path`, making it if it is not there.
     pub(crate) fn open(path: &Path) -> io::Result<Database> {
-        remove_torn_settings(&path.join(SETTINGS))?;
-        let deadline = Instant::now() + LOCK_TIMEOUT;
-        let trees = loop {
-            // Damaged files can make sled panic. It has then no thread and no lock left that outlives the unwinding.
-            let opened = std::panic::catch_unwind(AssertUnwindSafe(|| open_trees(path)))
-                .unwrap_or_else(|panic| Err(io::Error::new(io::ErrorKind::InvalidData, panic_text(panic.as_ref()))));
-            match opened {
-                Err(error) if error.to_string().contains("could not acquire lock") && Instant::now() < deadline => {
-                    #[expect(clippy::disallowed_methods, reason = "sled has no notification for it")]
-                    std::thread::park_timeout(Duration::from_millis(20));
-                }
-                other => break other?,
-            }
-        };
-        let file = File::open(path.join("db"))?;
         let database = Database {
             path: path.to_owned(),
-            file,
-            trees: RwLock::new(Some(trees)),
+            trees: RwLock::new(Some(Trees::open(path)?)),
+            changed_keys: Mutex::default(),
+            removed_bytes: AtomicU64::new(0),
         };
+        database.remove_copy()?;
         database.sync()?;
-        File::open(path.join(SETTINGS))?.sync_all()?;
-        File::open(path)?.sync_all()?;
+        File::open(path.join(files::SETTINGS))?.sync_all()?;
+        files::sync_directory(path)?;
         if let Some(parent) = path.parent() {
-            File::open(parent)?.sync_all()?;
+            files::sync_directory(parent)?;
         }
         Ok(database)
     }
@@ -98,8 +97,7 @@ impl Database {
 
     /// Makes all earlier writes durable.
     pub(crate) fn sync(&self) -> io::Result<()> {
-        self.trees()?.database.flush()?;
-        self.file.sync_data()
+        self.trees()?.sync()
     }
 
     /// Closes the files. Calls in progress finish, and later ones fail.
@@ -109,8 +107,7 @@ impl Database {
 
     /// Writes a small record.
     pub(crate) fn put_meta(&self, key: &str, value: &[u8]) -> io::Result<()> {
-        self.trees()?.meta.insert(key, value)?;
-        Ok(())
+        self.write(Tree::Meta, key.as_bytes(), Some(value)).map(drop)
     }
 
     /// Reads a small record.
@@ -120,12 +117,24 @@ impl Database {
 
     /// Writes the record of an entry.
     pub(crate) fn put_entry(&self, index: u64, record: &[u8]) -> io::Result<()> {
-        put_pieces(&self.trees()?.log, &index.to_be_bytes(), record)
+        self.put_pieces(Tree::Log, &index.to_be_bytes(), record)
     }
 
     /// Removes an entry; returns the length of its record, 0 if there was none.
     pub(crate) fn remove_entry(&self, index: u64) -> io::Result<u64> {
-        remove_pieces(&self.trees()?.log, &index.to_be_bytes())
+        let mut bytes = 0;
+        for number in 0u16.. {
+            let removed = self.write(
+                Tree::Log,
+                &[&index.to_be_bytes()[..], &number.to_be_bytes()].concat(),
+                None,
+            )?;
+            bytes += removed as u64;
+            if removed < PIECE {
+                break;
+            }
+        }
+        Ok(bytes)
     }
 
     /// Iterates over the stored records from `index` on.
@@ -150,14 +159,26 @@ impl Database {
     /// The index of the first stored entry.
     pub(crate) fn first_index(&self) -> io::Result<Option<u64>> {
         let first = self.trees()?.log.first()?;
-        Ok(first.and_then(|(key, _)| Some(u64::from_be_bytes(key.get(..8)?.try_into().ok()?))))
+        Ok(first.and_then(|(key, _)| number_of(&key)))
+    }
+
+    /// The newest entry that does not fit into `bytes` together with the later ones up to `last`.
+    pub(crate) fn last_index_beyond(&self, last: u64, bytes: u64) -> io::Result<Option<u64>> {
+        let mut sum = 0;
+        for piece in self.trees()?.log.range(..last.saturating_add(1).to_be_bytes()).rev() {
+            let (key, piece) = piece?;
+            sum += piece.len() as u64;
+            if sum > bytes {
+                return Ok(number_of(&key));
+            }
+        }
+        Ok(None)
     }
 
     /// Writes and flushes a snapshot chunk. It is durable only after a sync.
     pub(crate) fn put_chunk(&self, snapshot: u64, chunk: u32, bytes: &[u8]) -> io::Result<()> {
-        let tree = self.trees()?.snapshot;
-        put_pieces(&tree, &chunk_key(snapshot, chunk), bytes)?;
-        tree.flush()?;
+        self.put_pieces(Tree::Snapshot, &chunk_key(snapshot, chunk), bytes)?;
+        self.trees()?.database.flush()?;
         Ok(())
     }
 
@@ -174,8 +195,7 @@ impl Database {
         let mut next = tree.first()?;
         let mut removed = 0_usize;
         while let Some((key, _)) = next {
-            let snapshot = key.get(..8).and_then(|id| id.try_into().ok()).map(u64::from_be_bytes);
-            match snapshot {
+            match number_of(&key) {
                 Some(snapshot) if keep.contains(&snapshot) => {
                     next = match snapshot.checked_add(1) {
                         Some(after) => tree.range(after.to_be_bytes()..).next().transpose()?,
@@ -183,10 +203,10 @@ impl Database {
                     };
                 }
                 _ => {
-                    tree.remove(&key)?;
+                    self.write(Tree::Snapshot, &key, None)?;
                     removed += 1;
                     if removed.is_multiple_of(REMOVAL_BATCH) {
-                        tree.flush()?;
+                        self.trees()?.database.flush()?;
                     }
                     next = tree.get_gt(&key)?;
                 }
@@ -195,44 +215,106 @@ impl Database {
         Ok(())
     }
 
+    fn put_pieces(&self, tree: Tree, key: &[u8], value: &[u8]) -> io::Result<()> {
+        for (number, piece) in (0u16..).zip(value.chunks(PIECE)) {
+            self.write(tree, &[key, &number.to_be_bytes()].concat(), Some(piece))?;
+        }
+        Ok(())
+    }
+
+    /// Sets or removes a key, and returns the length of its previous value. Every write passes here.
+    fn write(&self, tree: Tree, key: &[u8], value: Option<&[u8]>) -> io::Result<usize> {
+        let trees = self.trees.read().unwrap_or_else(PoisonError::into_inner);
+        let target = trees.as_ref().ok_or_else(closed)?.get(tree);
+        let before = match value {
+            Some(value) => target.insert(key, value)?,
+            None => target.remove(key)?,
+        };
+        if let Some(keys) = &mut *self.changed_keys() {
+            keys.insert((tree, key.to_vec()));
+        }
+        let bytes = before.map_or(0, |before| before.len());
+        self.removed_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        Ok(bytes)
+    }
+
     fn trees(&self) -> io::Result<Trees> {
         let trees = self.trees.read().unwrap_or_else(PoisonError::into_inner);
-        trees
-            .clone()
-            .ok_or_else(|| io::Error::new(io::ErrorKind::NotConnected, "the store is closed"))
+        trees.clone().ok_or_else(closed)
+    }
+
+    fn changed_keys(&self) -> MutexGuard<'_, Option<ChangedKeys>> {
+        self.changed_keys.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn remove_torn_settings(path: &Path) -> io::Result<()> {
-    let bytes = match std::fs::read(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        read => read?,
-    };
-    match bytes.split_last_chunk() {
-        Some((settings, checksum)) if crc32fast::hash(settings) == u32::from_le_bytes(*checksum) => Ok(()),
-        _ => std::fs::remove_file(path),
+impl Tree {
+    const ALL: [Tree; 3] = [Tree::Log, Tree::Meta, Tree::Snapshot];
+}
+
+impl Trees {
+    fn open(path: &Path) -> io::Result<Trees> {
+        files::when_unlocked(|| {
+            files::remove_unfinished(path)?;
+            // Damaged files can make sled panic. It has then no thread and no lock left that outlives the unwinding.
+            std::panic::catch_unwind(AssertUnwindSafe(|| Trees::open_once(path)))
+                .unwrap_or_else(|panic| Err(error_of_panic(panic.as_ref())))
+        })
+    }
+
+    fn open_once(path: &Path) -> io::Result<Trees> {
+        let database = sled::Config::new()
+            .path(path)
+            .cache_capacity(CACHE)
+            .segment_size(SEGMENT)
+            .flush_every_ms(None)
+            .open()?;
+        Ok(Trees {
+            file: Arc::new(File::open(path.join(files::DATA))?),
+            log: database.open_tree("log")?,
+            meta: database.open_tree("meta")?,
+            snapshot: database.open_tree("snapshot")?,
+            database,
+        })
+    }
+
+    fn get(&self, tree: Tree) -> &sled::Tree {
+        match tree {
+            Tree::Log => &self.log,
+            Tree::Meta => &self.meta,
+            Tree::Snapshot => &self.snapshot,
+        }
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.database.flush()?;
+        // sled frees its write buffers, a segment each, by epochs, which hardly advance on a quiet node. It takes two.
+        (0..3).for_each(|_| sled::crossbeam_pin().flush());
+        self.file.sync_data()
     }
 }
 
-fn open_trees(path: &Path) -> io::Result<Trees> {
-    let database = sled::Config::new()
-        .path(path)
-        .cache_capacity(CACHE)
-        .segment_size(SEGMENT)
-        .flush_every_ms(None)
-        .open()?;
-    Ok(Trees {
-        log: database.open_tree("log")?,
-        meta: database.open_tree("meta")?,
-        snapshot: database.open_tree("snapshot")?,
-        database,
-    })
+fn closed() -> io::Error {
+    io::Error::new(io::ErrorKind::NotConnected, "the store is closed")
 }
 
-fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
+/// A panic is evidence of damage, unless it comes from an error of the operating system.
+fn error_of_panic(panic: &(dyn std::any::Any + Send)) -> io::Error {
     let text = panic.downcast_ref::<String>().map(String::as_str);
-    let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-    format!("sled failed: {}", text.unwrap_or("no reason given"))
+    let text = text
+        .or_else(|| panic.downcast_ref::<&str>().copied())
+        .unwrap_or("no reason given");
+    let kind = if text.contains("Os {") {
+        io::ErrorKind::Other
+    } else {
+        io::ErrorKind::InvalidData
+    };
+    io::Error::new(kind, format!("sled failed: {text}"))
+}
+
+/// The log index or the snapshot's number at the start of a key.
+fn number_of(key: &[u8]) -> Option<u64> {
+    key.first_chunk().copied().map(u64::from_be_bytes)
 }
 
 fn chunk_key(snapshot: u64, chunk: u32) -> [u8; 12] {
@@ -240,25 +322,6 @@ fn chunk_key(snapshot: u64, chunk: u32) -> [u8; 12] {
     key[..8].copy_from_slice(&snapshot.to_be_bytes());
     key[8..].copy_from_slice(&chunk.to_be_bytes());
     key
-}
-
-fn put_pieces(tree: &sled::Tree, key: &[u8], value: &[u8]) -> io::Result<()> {
-    for (number, piece) in (0u16..).zip(value.chunks(PIECE)) {
-        tree.insert([key, &number.to_be_bytes()].concat(), piece)?;
-    }
-    Ok(())
-}
-
-fn remove_pieces(tree: &sled::Tree, key: &[u8]) -> io::Result<u64> {
-    let mut bytes = 0;
-    for number in 0u16.. {
-        let removed = tree.remove([key, &number.to_be_bytes()].concat())?;
-        bytes += removed.as_ref().map_or(0, |piece| piece.len() as u64);
-        if removed.is_none_or(|piece| piece.len() < PIECE) {
-            break;
-        }
-    }
-    Ok(bytes)
 }
 
 /// Reassembles split values. Yields each key, without the piece number, and its value.
@@ -354,9 +417,9 @@ mod tests {
         database.put_meta("key", b"value").expect("written");
         database.sync().expect("synced");
         database.close();
-        let path = dir.path().join(SETTINGS);
+        let path = dir.path().join(files::SETTINGS);
         let whole = std::fs::read(&path).expect("read");
-        remove_torn_settings(&path).expect("checked");
+        files::remove_torn_settings(&path).expect("checked");
         assert!(path.exists());
         let (settings, checksum) = whole.split_at(whole.len() - 4);
         for torn in [settings, &[&vec![0; settings.len()], checksum].concat(), &[]] {
@@ -366,6 +429,18 @@ mod tests {
             database.close();
             assert_eq!(std::fs::read(&path).expect("read"), whole);
         }
+    }
+
+    #[test]
+    fn an_unfinished_page_table_is_no_damage() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let database = Database::open(dir.path()).expect("opened");
+        database.put_meta("key", b"value").expect("written");
+        database.sync().expect("synced");
+        database.close();
+        std::fs::write(dir.path().join("snap.00000000FFFFFFFF.generating"), "").expect("written");
+        let database = Database::open(dir.path()).expect("opened again");
+        assert_eq!(database.meta("key").expect("read").as_deref(), Some(&b"value"[..]));
     }
 
     #[test]

@@ -25,7 +25,7 @@ use crate::config::latency::DiskLatency;
 use crate::runtime::raft_types::{Entry, LogId, Types, Vote};
 
 /// How much of the tail is kept in memory once it is on the disk.
-const TAIL_BYTES: usize = 8 << 20;
+const TAIL_BYTES: usize = 2 << 20;
 
 /// Maximum bytes per replication batch, which always holds at least one entry.
 const REPLICATION_BYTES: usize = 1 << 20;
@@ -94,6 +94,26 @@ impl LogStore {
     /// Bytes of the entries that are kept.
     pub(crate) fn bytes(&self) -> u64 {
         self.shared.bytes.load(Ordering::Relaxed)
+    }
+
+    /// The index of the last entry that was purged.
+    pub(crate) fn purged(&self) -> Option<u64> {
+        self.shared.tail().purged.map(|purged| purged.index)
+    }
+
+    /// The newest entry that does not fit into `bytes` together with the later ones up to `last`. Blocks on the disk.
+    pub(crate) fn last_index_beyond(&self, last: u64, bytes: u64) -> io::Result<Option<u64>> {
+        self.shared.database.last_index_beyond(last, bytes)
+    }
+
+    /// Bytes of entries and snapshots that [`LogStore::compact`] would give back.
+    pub(crate) fn removed_bytes(&self) -> u64 {
+        self.shared.database.removed_bytes()
+    }
+
+    /// Rewrites the database while the log goes on. Blocks on the disk.
+    pub(crate) fn compact(&self) -> io::Result<()> {
+        self.shared.database.compact()
     }
 
     pub(crate) fn latency(&self) -> DiskLatency {

@@ -91,6 +91,13 @@ impl Snapshots {
         Some((manifest.meta, stored))
     }
 
+    /// The last log index and the size in bytes of the current snapshot.
+    pub(crate) fn extent(&self) -> Option<(u64, u64)> {
+        let registry = self.registry();
+        let manifest = registry.current.as_ref()?;
+        Some((manifest.meta.last_log_id?.index, manifest.bytes))
+    }
+
     /// Starts to write a snapshot. Blocks on the disk.
     pub(crate) fn begin(self: &Arc<Self>) -> io::Result<SnapshotWriter> {
         let _cleanup = self.cleanup_lock();

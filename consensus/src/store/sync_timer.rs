@@ -1,4 +1,4 @@
-//! Times the syncs of the log.
+//! Times the syncs of the log, and the work in progress, which never ends on a hung disk.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -19,12 +19,23 @@ struct Times {
 impl SyncTimer {
     pub(super) fn time<T>(&self, sync: impl FnOnce() -> T) -> T {
         let began = Instant::now();
-        self.times().running_since = Some(began);
         let result = sync();
         let mut times = self.times();
         times.window.push(began.elapsed());
-        (times.running_since, times.ended) = (None, Some(Instant::now()));
+        times.ended = Some(Instant::now());
         result
+    }
+
+    /// The writer begins its next piece of work.
+    pub(super) fn begin_work(&self) {
+        self.times().running_since = Some(Instant::now());
+    }
+
+    /// The writer has nothing left to do.
+    pub(super) fn end_work(&self) {
+        let mut times = self.times();
+        times.running_since = None;
+        times.ended.get_or_insert_with(Instant::now);
     }
 
     pub(super) fn latency(&self) -> DiskLatency {

@@ -136,6 +136,7 @@ enum Acknowledgement {
 impl Writer {
     fn run(mut self, mut queue: mpsc::Receiver<Command>) {
         while let Some(first) = self.next(&mut queue) {
+            self.shared.syncs.begin_work();
             let mut group = Vec::new();
             let mut stop = false;
             let mut needs_sync = false;
@@ -173,6 +174,7 @@ impl Writer {
                 Err(TryRecvError::Empty) => self.continue_purge(),
             }
         }
+        self.shared.syncs.end_work();
         queue.blocking_recv()
     }
 
@@ -258,6 +260,7 @@ impl Writer {
     }
 
     fn continue_purge(&mut self) {
+        self.shared.syncs.begin_work();
         let outcome = self.unless_failed(Writer::purge_slice);
         self.record_failure(outcome);
     }

@@ -100,3 +100,24 @@ async fn nodes_join_and_restart_from_snapshots() {
     cluster.equal_states().await;
     assert_eq!(written(&cluster.members[0].state(), "first"), Some(1));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_entries_are_purged_by_their_size() {
+    let tuning = Tuning {
+        snapshot_log_bytes: 2 << 20,
+        ..Tuning::default()
+    };
+    let cluster = Cluster::start(1, tuning).await;
+    let node = cluster.members[0].node();
+    for number in 0..60 {
+        node.propose(long_write(&format!("large-{number}"), 200_000))
+            .await
+            .expect("committed");
+    }
+    // A snapshot that comes due while another is written waits for more entries.
+    eventually("the log is within its limit", || async {
+        node.propose(long_write("more", 10_000)).await.expect("committed");
+        node.status().log_bytes <= 2 << 20
+    })
+    .await;
+}

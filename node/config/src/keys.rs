@@ -399,7 +399,7 @@ pub(crate) const SNAPSHOT_LOG_BYTES: Key = Key {
     name: "store.snapshot_log_bytes",
     default: Some("\"64MiB\""),
     rule: "a size such as \"64MiB\", from 1MiB to 16GiB",
-    meaning: "Size of the Raft log at which a snapshot is written and the log is compacted. Hundreds of object changes also cause one, so that a restart does not replay them.",
+    meaning: "Maximum size of the Raft log. A snapshot is written and the log is compacted sooner if the log is larger than both 8 MiB and the last snapshot, and after hundreds of object changes, so that a restart does not replay them.",
 };
 
 pub(crate) const FREE_SPACE_MARK: Key = Key {

@@ -1,7 +1,7 @@
 //! Access log outputs.
 
 use std::fs::{File, Metadata, OpenOptions};
-use std::io::{self, Write};
+use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -16,8 +16,8 @@ pub(super) enum Output {
 #[derive(Debug)]
 pub(super) struct LogFile {
     path: PathBuf,
-    file: File,
-    identity: (u64, u64),
+    /// The file with its identity; `None` until a full or read-only disk allows opening it.
+    opened: Option<(File, (u64, u64))>,
     /// Reopening failed, and writes still go to the old file.
     failing: bool,
 }
@@ -27,7 +27,11 @@ impl Output {
         match self {
             Output::None => Ok(()),
             Output::Stdout(stdout) => stdout.write_all(text).and_then(|()| stdout.flush()),
-            Output::File(log) => log.file.write_all(text),
+            Output::File(LogFile {
+                opened: Some((file, _)),
+                ..
+            }) => file.write_all(text),
+            Output::File(LogFile { opened: None, .. }) => Err(io::Error::other("the file is not open")),
         }
     }
 
@@ -41,24 +45,34 @@ impl Output {
 }
 
 impl LogFile {
-    /// Opens or creates the file for appending.
+    /// Opens or creates the file for appending. A full or read-only disk must not keep the node from serving, so then it is opened later.
     pub(super) fn open(path: &Path) -> io::Result<LogFile> {
-        let file = OpenOptions::new().append(true).create(true).open(path)?;
+        let opened = match append_to(path) {
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::ReadOnlyFilesystem
+                ) =>
+            {
+                tracing::error!(%error, "failed to open the access log {}; lines are dropped until it opens", path.display());
+                None
+            }
+            opened => Some(opened?),
+        };
         Ok(LogFile {
             path: path.into(),
-            identity: identity(&file.metadata()?),
-            file,
-            failing: false,
+            failing: opened.is_none(),
+            opened,
         })
     }
 
     fn follow(&mut self) {
         let named = std::fs::metadata(&self.path).map(|found| identity(&found));
-        if named.is_ok_and(|named| named == self.identity) {
+        if named.is_ok_and(|named| self.opened.as_ref().is_some_and(|(_, identity)| named == *identity)) {
             return;
         }
-        match LogFile::open(&self.path) {
-            Ok(log) => *self = log,
+        match append_to(&self.path) {
+            Ok(opened) => (self.opened, self.failing) = (Some(opened), false),
             Err(error) => {
                 if !self.failing {
                     let path = self.path.display();
@@ -68,6 +82,12 @@ impl LogFile {
             }
         }
     }
+}
+
+fn append_to(path: &Path) -> io::Result<(File, (u64, u64))> {
+    let file = OpenOptions::new().append(true).create(true).open(path)?;
+    let identity = identity(&file.metadata()?);
+    Ok((file, identity))
 }
 
 /// Device and inode.

@@ -1,12 +1,10 @@
 //! Startup phase 2: consensus, the audit log, and catching up with the committed log.
 
-use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_admin::node_info;
-use guideway_api::{AuditConfig, AuditError, AuditLog, AuditSink};
+use guideway_api::{AuditConfig, AuditLog, AuditSink};
 use guideway_config::{AuditTarget, Config};
 use guideway_consensus::{Consensus, Tuning};
 use guideway_dataplane::AccessLogSink;
@@ -47,7 +45,7 @@ pub(super) async fn start(
     let user_events = UserEventLog::new(startup.incarnation);
     let settings = consensus_config(startup, telemetry, user_events.clone());
     let consensus = Consensus::start_with(settings, inherited, startup.serving.subscribe()).await?;
-    // After consensus, so that a node that never joined reports that, and not a missing audit log directory.
+    // After consensus, so that a node that never joined reports that, and not an error of the audit log.
     let replica = Replica {
         audit: audit(config, telemetry.syslog.audit.clone())?,
         applied: consensus.watch(),
@@ -177,12 +175,6 @@ fn audit(config: &Config, syslog: Option<Arc<SyslogSink>>) -> Result<AuditLog, S
         AuditTarget::DataDir => config.data_dir.join("audit.log"),
         AuditTarget::File(path) => path.clone(),
     };
-    // Without systemd, nothing else creates /var/log/guideway.
-    if let Some(directory) = path.parent() {
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
-        let path = path.clone();
-        created.map_err(|source| AuditError { path, source })?;
-    }
     let sink = syslog.map(|syslog| -> AuditSink { Box::new(move |lines: &str| syslog.send(lines.as_bytes())) });
     let settings = AuditConfig {
         path,
