@@ -69,6 +69,11 @@ pub trait Cluster: Sessions + UserEvents + Probes + AuditLogs {
     /// The readiness checks. `/readyz` returns 200 when every result is `Ok`.
     fn readiness(&self) -> Vec<ReadinessCheck>;
 
+    /// The reason and the message of a host problem that keeps a member from answering. The default knows none.
+    fn problem_of_silent_node(&self, _node: NodeId) -> Option<(String, String)> {
+        None
+    }
+
     /// The timestamp that a write would get now. The default is that of the last write.
     fn time(&self) -> UnixMillis {
         self.watch().borrow().state.time()

@@ -2,8 +2,8 @@
 //! membership, liveness and linearizable reads.
 //!
 //! The log drives [`guideway_model::State`]. This crate replicates commands and snapshots without interpreting them,
-//! except for membership and key rotation. [`Consensus`] is one running node. The wall clock is read in one module,
-//! which gives the leader its proposal timestamps.
+//! except for membership and key rotation. [`Consensus`] is one running node. The leader stamps proposals with the
+//! median of the members' clocks (`src/raft/time.rs`).
 //!
 //! # Modules
 //!
@@ -75,6 +75,7 @@ pub use crate::membership::finalize::{FinalizeError, Finalized};
 pub use crate::membership::join::{Founding, InitError, JoinError, Joining, authority, init, join};
 pub use crate::membership::key_rotation::{RotatedKeys, Rotation};
 pub use crate::membership::renewal::RotateError;
+pub use crate::raft::faults::HostFault;
 pub use crate::raft::leader_contact::{LeaderContact, Staleness};
 pub use crate::raft::leadership::TransferError;
 pub use crate::raft::propose::{Committed, ProposeError};

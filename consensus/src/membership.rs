@@ -23,6 +23,7 @@ mod log_throttle;
 pub(crate) mod refresh;
 pub(crate) mod registration;
 pub(crate) mod renewal;
+pub(crate) mod time_recovery;
 
 /// Why a member was not promoted or removed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,5 +1,6 @@
 //! Runtime support: clocks, tasks, shutdown, metrics and openraft's type configuration.
 
+pub(crate) mod agreed_clock;
 pub(crate) mod clock;
 pub(crate) mod metrics;
 pub(crate) mod raft_clock;

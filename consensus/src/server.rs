@@ -32,8 +32,11 @@ use crate::membership;
 use crate::membership::finalize::{FinalizeError, Finalized};
 use crate::membership::key_rotation::ClusterKeyRotator;
 use crate::membership::renewal::{NodeKeyRotator, RotateError};
-use crate::membership::{MembershipError, finalize, key_rotation, leader, refresh, registration, renewal};
+use crate::membership::{
+    MembershipError, finalize, key_rotation, leader, refresh, registration, renewal, time_recovery,
+};
 use crate::raft::context::{Context, blocking};
+use crate::raft::faults::{self, HostFault};
 use crate::raft::group::TransferReason;
 use crate::raft::instance::Stop;
 use crate::raft::leader_contact::{self, LeaderContact};
@@ -44,7 +47,7 @@ use crate::raft::read::ReadError;
 use crate::raft::state_machine::SnapshotPressure;
 use crate::raft::status::Status;
 use crate::raft::supervisor::{RebuildRequest, Supervisor};
-use crate::raft::{compaction, leadership, quorum, read, status, supervisor, timeouts};
+use crate::raft::{compaction, leadership, quorum, read, status, supervisor, time, timeouts};
 use crate::runtime::metrics;
 use crate::runtime::tasks::Tasks;
 use crate::server::admin::Admin;
@@ -267,7 +270,22 @@ impl Consensus {
         leadership::transfer_leadership(&self.node.context, TransferReason::Voluntary).await
     }
 
-    /// The timestamp that this node would give a proposal: its wall clock, or later if the state is ahead.
+    /// The median of the members' clocks. Compare times that users and certificates give with this one.
+    pub fn agreed_time(&self) -> UnixMillis {
+        time::agreed(&self.node.context)
+    }
+
+    /// The faults of this node's disk and clock, the worst first.
+    pub fn faults(&self) -> Vec<HostFault> {
+        faults::own(&self.node.context)
+    }
+
+    /// Why a member does not answer this node, if a fault of its host is known to be the cause.
+    pub fn fault_of_peer(&self, node: NodeId) -> Option<HostFault> {
+        faults::of_peer(&self.node.context, node)
+    }
+
+    /// The timestamp that this node would give a proposal: [`Consensus::agreed_time`], or later if the state is ahead.
     pub fn time(&self) -> UnixMillis {
         self.node.components.proposer.time()
     }
@@ -391,6 +409,10 @@ impl Components {
         tasks.spawn(
             "announcement",
             registration::announce(context.clone(), self.proposer.clone()),
+        );
+        tasks.spawn(
+            "time recovery",
+            time_recovery::run(context.clone(), self.proposer.clone()),
         );
         tasks.spawn("format version", finalize::mark_data_directory(context.clone()));
         tasks.spawn("compaction", compaction::run(context.clone(), pressure.clone()));

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_model::State;
 use guideway_model::meta::{ObjectMeta, Timestamp};
 use guideway_model::node::{BindAddress, BindResult, NodeView, Role};
 use guideway_model::resource::Announce;
+use guideway_model::{NodeId, State};
 use serde_json::Value;
 
 use crate::context::Server;
@@ -63,6 +63,8 @@ struct Members {
     nodes: Vec<NodeView>,
     state: Arc<State>,
     staleness: Option<Staleness>,
+    /// Host problems of the members that did not answer.
+    silent: BTreeMap<NodeId, (String, String)>,
 }
 
 impl Members {
@@ -77,7 +79,10 @@ impl Members {
                 }
             }
         }
+        let silent = nodes.iter().filter(|node| node.figures.is_none());
+        let silent = silent.filter_map(|node| Some((node.id, server.cluster.problem_of_silent_node(node.id)?)));
         Members {
+            silent: silent.collect(),
             nodes,
             state: server.cluster.watch().borrow().state.clone(),
             staleness,
@@ -86,6 +91,10 @@ impl Members {
 
     fn encode(&self, node: &NodeView, target: &Target) -> Value {
         let mut status = status(node, &self.state);
+        let problem = self.silent.get(&node.id).cloned();
+        status
+            .host_problems
+            .extend(problem.map(|(reason, message)| NodeHostProblem { reason, message }));
         if let Some(staleness) = &self.staleness {
             status.conditions = vec![ready_without_leader(node, staleness)];
             status.staleness = (node.id == staleness.node).then(|| NodeStaleness {

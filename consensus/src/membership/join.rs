@@ -391,6 +391,7 @@ async fn request_join(member: &str, joining: &Joining, key: &Key) -> Result<Give
     let request = JoinRequest {
         facts: joining.facts.clone(),
         names: joining.names.clone(),
+        time: Some(clock::now()),
     };
     let response = Peers::new(String::new(), Some(dialer))
         .checking(Levels::of_command(joining.facts.level))

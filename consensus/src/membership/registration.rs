@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use guideway_model::Outcome;
 use guideway_model::command::Command;
+use tokio::task::spawn_blocking;
 
-use crate::raft::context::{Context, blocking};
+use crate::raft::context::Context;
 use crate::raft::disk_space::{IDLE_SAMPLE_INTERVAL, SAMPLE_INTERVAL};
 use crate::raft::propose::Proposer;
 use crate::raft::state_machine::SnapshotPressure;
@@ -144,10 +145,15 @@ pub(crate) async fn snapshots(context: Arc<Context>, pressure: Arc<SnapshotPress
 /// Measures free space and sets gauges.
 pub(crate) async fn measure(context: Arc<Context>) {
     let (mut leader, mut applied) = (None, context.applied.subscribe());
+    let mut sampling = None;
     while !context.shutdown.pause(SAMPLE_INTERVAL).await {
+        // The gauges must not wait for a hung disk.
         let sampled = context.clone();
-        if blocking(move || sampled.space.sample()).await.is_err() {
-            return;
+        let sample = sampling.get_or_insert_with(|| spawn_blocking(move || sampled.space.sample()));
+        match tokio::time::timeout(SAMPLE_INTERVAL, sample).await {
+            Ok(Ok(())) => sampling = None,
+            Ok(Err(_)) => return,
+            Err(_) => {}
         }
         let status = status::status(&context);
         let leads = status.leader == Some(context.node_id());

@@ -17,7 +17,7 @@ use rustls_pki_types::UnixTime;
 use crate::identity::credentials::CredentialsError;
 use crate::raft::context::{Context, blocking};
 use crate::raft::propose::{ProposeError, Proposer};
-use crate::raft::status;
+use crate::raft::{status, time};
 use crate::runtime::metrics;
 
 /// Maximum sleep between expiry checks, because the wall clock may be stepped.
@@ -52,10 +52,11 @@ pub(crate) async fn renew(context: Arc<Context>) {
     loop {
         let ends = credentials.current().not_after;
         metrics::certificate(ends.as_secs());
-        let now = UnixTime::now();
+        // Clients and peers judge the certificate, so a wrong clock of this node must not date it.
+        let now = UnixTime::since_unix_epoch(Duration::from_millis(time::agreed(&context).0));
         let left = ends.as_secs().saturating_sub(now.as_secs());
         let left = Duration::from_secs(left).saturating_sub(credentials.life() / 3);
-        // A certificate that was signed while the clock was ahead may not be valid yet for peers.
+        // A certificate that was signed while the clock was ahead may not be valid yet for clients.
         let is_early = left > credentials.life() * 2 / 3 + POLL_INTERVAL;
         if !left.is_zero() && !is_early {
             if context.shutdown.pause(left.min(POLL_INTERVAL)).await {

@@ -15,11 +15,12 @@ use crate::raft::instance::RaftInstance;
 use crate::raft::leader_contact::ContactTimes;
 use crate::raft::messages::Pong;
 use crate::raft::timeouts::Timeouts;
+use crate::runtime::agreed_clock::AgreedClock;
 use crate::runtime::shutdown::Shutdown;
 use crate::transport::addresses::Members;
 use crate::transport::authentication::{MemberList, Trust};
 use crate::transport::reversion::Reversions;
-use crate::transport::{Call, Dialer, Levels, Peers};
+use crate::transport::{Call, CallError, Dialer, Levels, Peers};
 
 /// How long this node may take to apply a committed entry.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,6 +38,7 @@ pub(crate) struct Context {
     pub(crate) raft: RaftInstance,
     pub(crate) space: DiskSpace,
     pub(crate) timeouts: Timeouts,
+    pub(crate) clock: AgreedClock,
     pub(crate) contact: ContactTimes,
     pub(crate) reversions: Reversions,
     pub(crate) shutdown: Shutdown,
@@ -65,6 +67,7 @@ impl Context {
             raft: RaftInstance::default(),
             space: DiskSpace::new(&config.data_dir, tuning.free_space_mark, tuning.ballast_bytes),
             timeouts: Timeouts::default(),
+            clock: AgreedClock::default(),
             contact: ContactTimes::default(),
             reversions: Reversions::default(),
             shutdown: Shutdown::default(),
@@ -97,9 +100,14 @@ impl Context {
 
     /// Pings a member; `None` on failure or timeout.
     pub(crate) async fn ping(&self, node: NodeId, timeout: Duration) -> Option<Pong> {
+        self.try_ping(node, timeout).await?.ok()
+    }
+
+    /// [`Context::ping`] with its error; `None` if the node is no member.
+    pub(crate) async fn try_ping(&self, node: NodeId, timeout: Duration) -> Option<Result<Pong, CallError>> {
         let target = self.members.target(node.0)?;
         let timeout = self.timeouts.for_call(node, timeout);
-        self.peers.call(&target, Call::Ping, &(), timeout).await.ok()
+        Some(self.peers.call(&target, Call::Ping, &(), timeout).await)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use guideway_model::meta::UnixMillis;
 use guideway_model::node::{Incarnation, NodeInfo};
 use guideway_model::{NodeId, Refusal};
 use serde::{Deserialize, Serialize};
@@ -36,6 +37,9 @@ pub(crate) struct Pong {
     /// Whether it has just heard from a leader. Releases before 0.4.0 do not send it.
     #[serde(default)]
     pub(crate) has_leader: bool,
+    /// Its wall clock. Releases before 0.5.0 do not send it.
+    #[serde(default)]
+    pub(crate) time: Option<UnixMillis>,
 }
 
 /// A request to join the cluster.
@@ -45,6 +49,9 @@ pub(crate) struct JoinRequest {
     pub(crate) facts: NodeInfo,
     /// Subject alternative names of the node certificate, in addition to the node name and loopback.
     pub(crate) names: Names,
+    /// Its wall clock. Releases before 0.5.0 do not send it.
+    #[serde(default)]
+    pub(crate) time: Option<UnixMillis>,
 }
 
 /// The response to a local admin request: the result, or an error message.

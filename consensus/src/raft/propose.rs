@@ -17,8 +17,8 @@ use crate::raft::context::Context;
 use crate::raft::disk_space::WriteClass;
 use crate::raft::group::TransferReason;
 use crate::raft::instance::Running;
-use crate::raft::{leadership, read};
-use crate::runtime::clock::{self, ClusterClock};
+use crate::raft::{leadership, read, time};
+use crate::runtime::clock::ClusterClock;
 use crate::runtime::metrics;
 use crate::runtime::raft_types::Payload;
 use crate::store::record::BODY_LIMIT;
@@ -125,8 +125,15 @@ impl Proposer {
 
     /// The time that this node would stamp on a proposal.
     pub(crate) fn time(&self) -> UnixMillis {
-        let state = self.context.applied.current().state.time();
-        self.clock.read(state, clock::now(), Instant::now())
+        let state = self.context.applied.current().state;
+        // The state's time is about to be set back, and a later timestamp must not undo that.
+        if state.level() >= State::TIME_RECOVERY
+            && let Some(agreed) = time::behind_state(&self.context)
+        {
+            return agreed;
+        }
+        self.clock
+            .read(state.time(), time::agreed(&self.context), Instant::now())
     }
 
     /// Commits `command` through the current leader.

@@ -8,6 +8,7 @@ use guideway_model::node::{NodeStats, NodeView, Role};
 use openraft::ServerState;
 
 use crate::raft::context::Context;
+use crate::raft::faults;
 use crate::runtime::raft_types::RaftMetrics;
 use crate::transport::Call;
 
@@ -46,7 +47,7 @@ pub enum StoreHealth {
         /// The free-space threshold in bytes.
         mark_bytes: u64,
     },
-    /// The store has failed and is being reopened with backoff. Raft is stopped, and the last state stays published.
+    /// The store has failed and is being reopened with backoff, or its disk hangs. The last state stays published.
     Failed {
         /// The error, with its path and cause.
         problem: String,
@@ -107,11 +108,16 @@ pub(crate) async fn nodes(context: &Context) -> Vec<NodeView> {
 
 /// This node's own stats.
 pub(crate) fn local_stats(context: &Context) -> NodeStats {
-    NodeStats {
+    let mut stats = NodeStats {
         term: context.raft.metrics().map_or(0, |metrics| metrics.current_term),
         applied_index: context.applied.current().index,
         ..(context.config.figures)()
-    }
+    };
+    let faults = faults::own(context).into_iter();
+    stats
+        .host_problems
+        .splice(..0, faults.map(|fault| (fault.reason.to_owned(), fault.message)));
+    stats
 }
 
 async fn stats_of(context: &Context, id: NodeId) -> Option<NodeStats> {
@@ -124,7 +130,7 @@ async fn stats_of(context: &Context, id: NodeId) -> Option<NodeStats> {
 }
 
 fn store_health(context: &Context) -> StoreHealth {
-    if let Some(problem) = context.raft.problem() {
+    if let Some(problem) = faults::store_failure(context) {
         return StoreHealth::Failed { problem };
     }
     let report = context.space.report();

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use guideway_model::NodeId;
+use guideway_model::meta::UnixMillis;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
@@ -18,8 +19,10 @@ use crate::config::latency::{Headroom, Latency, Window};
 use crate::raft::context::Context;
 use crate::raft::leader_contact;
 use crate::raft::messages::Pong;
+use crate::runtime::agreed_clock::after;
 use crate::runtime::metrics;
 use crate::runtime::raft_clock::ScaleRequest;
+use crate::transport::CallError;
 
 const PING_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -47,6 +50,8 @@ const MAX_EXTRA: Duration = Duration::from_secs(15);
 pub(crate) struct Timeouts {
     /// The members that answered their last ping.
     peers: Mutex<BTreeMap<NodeId, PeerLatency>>,
+    /// The members whose last ping failed because a certificate has expired, by one of the two clocks.
+    expired: Mutex<BTreeSet<NodeId>>,
     /// Added to request timeouts; zero unless Raft's timeouts are stretched.
     extra: watch::Sender<Duration>,
 }
@@ -57,6 +62,16 @@ pub(crate) struct PeerLatency {
     round_trips: Window,
     answered: Instant,
     pub(crate) pong: Pong,
+}
+
+impl PeerLatency {
+    /// What its clock shows now.
+    pub(crate) fn time(&self) -> Option<UnixMillis> {
+        Some(after(
+            self.pong.time?,
+            self.answered.elapsed() + self.round_trips.median() / 2,
+        ))
+    }
 }
 
 impl Timeouts {
@@ -86,7 +101,20 @@ impl Timeouts {
         self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn record(&self, node: NodeId, pong: Option<Pong>, took: Duration) {
+    pub(crate) fn has_expired_certificate(&self, node: NodeId) -> bool {
+        self.expired().contains(&node)
+    }
+
+    fn expired(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
+        self.expired.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn record(&self, node: NodeId, result: Option<Result<Pong, CallError>>, took: Duration) {
+        match &result {
+            Some(Err(error)) if error.is_expired_certificate() => self.expired().insert(node),
+            _ => self.expired().remove(&node),
+        };
+        let pong = result.and_then(Result::ok);
         let mut peers = self.peers();
         let before = peers.remove(&node);
         if let Some(pong) = pong {
@@ -140,6 +168,7 @@ pub(crate) async fn adapt(context: Arc<Context>) {
             _ = ticks.tick() => {
                 let state = context.applied.current().state;
                 context.timeouts.peers().retain(|node, _| state.node(*node).is_some());
+                context.timeouts.expired().retain(|node| state.node(*node).is_some());
                 let others = state.nodes().map(|(node, _)| node).filter(|node| *node != context.node_id());
                 pings.extend(others.filter(|node| in_flight.insert(*node)).map(|node| measure(&context, node)));
                 probe_disk(&context);
@@ -167,8 +196,8 @@ pub(crate) async fn adapt(context: Arc<Context>) {
 
 async fn measure(context: &Context, node: NodeId) -> NodeId {
     let began = Instant::now();
-    let pong = context.ping(node, PING_TIMEOUT).await;
-    context.timeouts.record(node, pong, began.elapsed());
+    let result = context.try_ping(node, PING_TIMEOUT).await;
+    context.timeouts.record(node, result, began.elapsed());
     node
 }
 

@@ -5,8 +5,8 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use guideway_model::meta::UnixMillis;
 
-/// The clock that timestamps proposals. It follows the wall clock, unless an earlier leader's clock put the state
-/// ahead. Then it runs at half speed until the wall clock catches up, so that deadlines still expire, only later.
+/// The clock that timestamps proposals. It follows the time that it is given, unless an earlier leader's clock put the state
+/// ahead. Then it runs at half speed until that time catches up, so that deadlines still expire, only later.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterClock {
     /// The state's time when it was found ahead, and when that was.

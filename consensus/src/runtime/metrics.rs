@@ -58,7 +58,10 @@ pub fn describe() {
         Unit::Bytes,
         "Free space on the file system of the data directory"
     );
-    describe_gauge!(STORE_HEALTHY, "1 if the store is healthy, otherwise 0");
+    describe_gauge!(
+        STORE_HEALTHY,
+        "0 while the store has failed or its disk hangs, otherwise 1"
+    );
     describe_counter!(
         STORE_FAILURES,
         Unit::Count,

@@ -21,9 +21,9 @@ use crate::raft::context::{Context, blocking};
 use crate::raft::instance::Running;
 use crate::raft::messages::{JoinRequest, JoinResponse, Pong};
 use crate::raft::propose::Proposer;
-use crate::raft::{leader_contact, read, status};
-use crate::runtime::metrics;
+use crate::raft::{leader_contact, read, status, time};
 use crate::runtime::raft_types::Types;
+use crate::runtime::{clock, metrics};
 use crate::server::admin::Admin;
 use crate::server::rpc::ApplicationRpc;
 use crate::transport::authentication::{Caller, MemberList, RemotePeer};
@@ -113,6 +113,11 @@ impl Handler {
     }
 
     async fn admit(&self, joiner: &Joiner, request: JoinRequest) -> (JoinResponse, Option<u64>) {
+        if let Some(skew) = request.time.and_then(|time| time::skew(&self.context, time)) {
+            let problem =
+                format!("the new node's clock is {skew} the cluster's; synchronize it with NTP, then try again");
+            return (JoinResponse::Undecided(problem), None);
+        }
         let name = request.facts.name.clone();
         let command = Command::Admit {
             node: request.facts,
@@ -221,8 +226,14 @@ impl Service for Handler {
                 problem: self.context.raft.problem(),
                 key_step: self.cluster_keys.key_step(),
                 has_leader: leader_contact::has_recent_contact(&self.context),
+                time: Some(clock::now()),
             }),
-            Call::Stats => Reply::json(&status::local_stats(&self.context)),
+            Call::Stats => {
+                // They take longer with each endpoint, and are partly read from the disk.
+                let context = self.context.clone();
+                let reply = blocking(move || Reply::json(&status::local_stats(&context))).await;
+                reply.unwrap_or_else(|error| Reply::unavailable(error.to_string()))
+            }
             Call::Ask => self.rpc.handle(body).await,
             Call::Propose => match self.proposer.propose_forwarded(&body).await {
                 Ok(response) => Reply::json(&response),

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use guideway_identity::{Joiner, PeerIdentity, parse_joiner, parse_peer, verify_issued};
+use guideway_identity::{Joiner, PeerIdentity, parse_joiner, parse_peer, summary, verify_issued};
 use guideway_model::digest::Digest;
 use guideway_model::outcome::InvalidJoinToken;
 use guideway_model::state::Applied;
@@ -31,7 +31,7 @@ pub(crate) enum Rejection {
     NoNode(String),
     #[error("the peer certificate was not issued by this cluster's CA: {0}")]
     Authority(String),
-    #[error("the peer certificate has expired or is not yet valid")]
+    #[error("the peer certificate has expired by this node's clock")]
     Expired,
     #[error("the peer certificate belongs to cluster {0}")]
     OtherCluster(String),
@@ -173,6 +173,9 @@ impl Trust {
         client: bool,
         now: UnixTime,
     ) -> Result<(), Rejection> {
+        // A certificate that is not valid yet only shows that one of the two clocks is wrong, which the pings then measure.
+        let leaf = chain.first().and_then(|leaf| summary(leaf).ok());
+        let now = leaf.map_or(now, |leaf| now.max(leaf.not_before));
         let verify = |authority: &CertificateDer<'_>| {
             verify_issued(chain, authority, now, !client).map_err(|error| match error {
                 webpki::Error::CertExpired { .. } | webpki::Error::CertNotValidYet { .. } => Rejection::Expired,

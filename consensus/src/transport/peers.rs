@@ -82,6 +82,12 @@ impl CallError {
         }
     }
 
+    /// Whether either side takes the other's certificate for expired.
+    pub(crate) fn is_expired_certificate(&self) -> bool {
+        matches!(self, CallError::AuthenticationFailed { problem, alert, .. }
+            if *alert == Some(AlertDescription::CertificateExpired) || problem.contains(&Rejection::Expired.to_string()))
+    }
+
     fn kind(&self) -> &'static str {
         match self {
             CallError::NotSent { .. } => "not_sent",

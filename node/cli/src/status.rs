@@ -36,15 +36,13 @@ but accepts no changes, calls no hook and closes single-writer routes. Add a thi
 pub(crate) enum StatusError {
     #[error("{0}\nSpecify a running node with --server URL or --config FILE.")]
     Request(#[from] RequestError),
-    #[error(
-        "no quorum: {node} has had no leader since {since}, and reaches {reachable} of {voters} voters. Start the other nodes, \
-         or check the network between their peer.listen ports; if they are lost, see `guideway recover --help`"
-    )]
+    #[error("no quorum: {node} has had no leader since {since}, and reaches {reachable} of {voters} voters. {remedy}")]
     NoQuorum {
         node: String,
         since: String,
         reachable: u64,
         voters: u64,
+        remedy: &'static str,
     },
     #[error("problems found: {0}")]
     Problems(usize),
@@ -153,9 +151,15 @@ impl Report {
     }
 
     fn lost_nodes(&self) -> impl Iterator<Item = [String; 3]> {
-        let message = "the leader receives no heartbeats from it; start it, or remove it with `guideway remove`";
         let lost = self.nodes.iter().filter(|node| node.live == Some(false));
-        lost.map(|node| [format!("node {}", node.name), "NodeLost".to_owned(), message.to_owned()])
+        lost.map(|node| {
+            let remedy = match has_raft_problem(node) {
+                true => "correct its host problem",
+                false => "start it, or remove it with `guideway remove`",
+            };
+            let message = format!("the leader receives no heartbeats from it; {remedy}");
+            [format!("node {}", node.name), "NodeLost".to_owned(), message]
+        })
     }
 
     fn require_quorum(&self) -> Result<(), StatusError> {
@@ -165,6 +169,10 @@ impl Report {
                 since: staleness.since.clone(),
                 reachable: staleness.reachable_voters,
                 voters: staleness.voters,
+                remedy: match self.nodes.iter().any(has_raft_problem) {
+                    true => "Correct the nodes' host problems first",
+                    false => "Start the other nodes, or check the network between their peer.listen ports; if they are lost, see `guideway recover --help`",
+                },
             })
         })
     }
@@ -285,6 +293,16 @@ impl Report {
             "The cluster is at level {level}. {next} `guideway cluster finalize` to enable level {newest}.\n"
         ))
     }
+}
+
+/// Whether a node has a host problem that keeps it out of Raft.
+fn has_raft_problem(node: &NodeRow) -> bool {
+    (node.host_problems.iter()).any(|problem| {
+        matches!(
+            problem["reason"].as_str(),
+            Some("StoreFailed" | "DiskFull" | "ClockSkew")
+        )
+    })
 }
 
 fn problems(gateway: &Value) -> Vec<Problem> {

@@ -49,7 +49,7 @@ impl Cluster for RaftCluster {
     }
 
     fn time(&self) -> UnixMillis {
-        self.consensus.time()
+        self.consensus.agreed_time()
     }
 
     fn sealer(&self) -> &dyn Sealer {

@@ -1,8 +1,8 @@
 //! Enforces Bans on this node.
 //!
 //! One task does three things side by side. It gives both data paths the Bans in force whenever one changes or expires, closes the
-//! sessions that they cover (`closing.rs`), and on the leader deletes those that have expired (`expiry.rs`). Expiry follows this node's
-//! clock, so it needs no quorum. The task runs until the servers stop, because a node that is shutting down still forwards.
+//! sessions that they cover (`closing.rs`), and on the leader deletes those that have expired (`expiry.rs`). Expiry follows the clocks
+//! of the nodes that this one reaches, so it needs no quorum. The task runs until the servers stop, because a node that is shutting down still forwards.
 
 mod closing;
 mod expiry;
@@ -15,7 +15,6 @@ use guideway_model::ban::BanTable;
 use guideway_model::meta::UnixMillis;
 use guideway_model::resource::Ban;
 use guideway_model::{Kind, State};
-use guideway_system::clock;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -31,12 +30,13 @@ const MAX_WAIT: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy)]
 struct Source {
     revision: u64,
+    /// The latest end of the Bans that are left out.
+    last_expiry: Option<UnixMillis>,
     next_expiry: Option<UnixMillis>,
 }
 
-/// The Bans in force now.
-pub(crate) fn table(state: &State) -> Arc<BanTable> {
-    let now = now(state);
+/// The Bans in force at a time.
+pub(crate) fn table(state: &State, now: UnixMillis) -> Arc<BanTable> {
     Arc::new(state.ban_table(|ban| !ban.has_expired(now)))
 }
 
@@ -61,8 +61,9 @@ async fn follow(
     loop {
         if let Some(source) = source {
             sleep(MIN_PAUSE).await;
-            let wait = source.next_expiry.map_or(Duration::MAX, |expiry| {
-                Duration::from_millis(expiry.0.saturating_sub(now(&data_path.state()).0)).min(MAX_WAIT)
+            let idle = source.last_expiry.map_or(Duration::MAX, |_| MAX_WAIT);
+            let wait = source.next_expiry.map_or(idle, |expiry| {
+                Duration::from_millis(expiry.0.saturating_sub(consensus.agreed_time().0)).min(MAX_WAIT)
             });
             drop(
                 timeout(
@@ -72,13 +73,13 @@ async fn follow(
                 .await,
             );
         }
-        let state = data_path.state();
-        if let Some(source) = source.as_mut().filter(|source| source.is_current(&state)) {
+        let (state, now) = (data_path.state(), consensus.agreed_time());
+        if let Some(source) = source.as_mut().filter(|source| source.is_current(&state, now)) {
             source.revision = state.revision();
             continue;
         }
         let (data_path, metrics) = (data_path.clone(), metrics.clone());
-        let installed = tokio::task::spawn_blocking(move || install(&state, &data_path, &metrics));
+        let installed = tokio::task::spawn_blocking(move || install(&state, now, &data_path, &metrics));
         let Ok((installed, closing)) = installed.await else {
             return;
         };
@@ -89,14 +90,19 @@ async fn follow(
 }
 
 /// Gives the Bans in force to both data paths, and returns those that close sessions. Blocks.
-fn install(state: &State, data_path: &DataPath, metrics: &NodeMetrics) -> (Source, BanTable) {
-    let now = now(state);
+fn install(state: &State, now: UnixMillis, data_path: &DataPath, metrics: &NodeMetrics) -> (Source, BanTable) {
     let is_in_force = |ban: &Ban| !ban.has_expired(now);
     let in_force = || state.bans().filter(|ban| is_in_force(ban));
     data_path.set_bans(Arc::new(state.ban_table(is_in_force)));
     metrics.bans(in_force().count(), in_force().map(Ban::entries).sum());
     let source = Source {
         revision: state.revision(),
+        last_expiry: (state
+            .bans()
+            .filter(|ban| !is_in_force(ban))
+            .filter_map(|ban| ban.spec.until)
+            .max())
+        .map(UnixMillis::from),
         next_expiry: in_force().filter_map(|ban| ban.spec.until).min().map(UnixMillis::from),
     };
     (
@@ -107,14 +113,13 @@ fn install(state: &State, data_path: &DataPath, metrics: &NodeMetrics) -> (Sourc
 
 impl Source {
     /// ListenerSets matter because they share the Bans of their Gateway.
-    fn is_current(&self, state: &State) -> bool {
+    fn is_current(&self, state: &State, now: UnixMillis) -> bool {
         let is_unchanged = state.changes_since(self.revision).is_ok_and(|mut changes| {
             changes.all(|change| !matches!(change.object.kind(), Kind::Ban | Kind::ListenerSet))
         });
-        is_unchanged && self.next_expiry.is_none_or(|expiry| now(state) < expiry)
+        // A clock that was set back brings Bans back that are not deleted yet.
+        let is_in_time =
+            self.last_expiry.is_none_or(|expiry| expiry <= now) && self.next_expiry.is_none_or(|expiry| now < expiry);
+        is_unchanged && is_in_time
     }
-}
-
-fn now(state: &State) -> UnixMillis {
-    clock::now().max(state.time())
 }

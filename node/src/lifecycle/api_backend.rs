@@ -183,7 +183,14 @@ impl Cluster for ConsensusCluster {
     }
 
     fn readiness(&self) -> Vec<ReadinessCheck> {
+        self.readiness
+            .fault(self.consensus.faults().first().map(|fault| fault.summary));
         self.readiness.checks()
+    }
+
+    fn problem_of_silent_node(&self, node: NodeId) -> Option<(String, String)> {
+        let fault = self.consensus.fault_of_peer(node)?;
+        Some((fault.reason.to_owned(), fault.message))
     }
 
     fn time(&self) -> UnixMillis {

@@ -15,7 +15,6 @@ use guideway_model::resource::Announce;
 use guideway_model::serving::{self, Problems};
 use guideway_model::traffic::{Availability, Key, inventory_with};
 use guideway_model::{Kind, Object, ObjectKey, Plan, State};
-use guideway_system::clock;
 use metrics::Unit;
 
 use crate::data_path::CurrentPlan;
@@ -183,8 +182,9 @@ impl Collector {
             let state = Arc::clone(&consensus.watch().borrow().state);
             page.members(&state);
             page.writers(&state);
-            page.acme_certificates(&state, clock::now().into());
-            let problems = serving::problems(&state, clock::now());
+            let now = consensus.agreed_time();
+            page.acme_certificates(&state, now.into());
+            let problems = serving::problems(&state, now);
             page.problems(&problems);
             if let Some(plan) = current_plan.get() {
                 page.routes(&state, &plan, &problems);

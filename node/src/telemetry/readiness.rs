@@ -44,6 +44,8 @@ struct Leader {
     /// Whether a peer has one, by its ping responses and by its failover heartbeats.
     is_reported: bool,
     is_heard: bool,
+    /// The worst fault of this node's disk or clock.
+    fault: Option<&'static str>,
 }
 
 impl Leader {
@@ -53,9 +55,17 @@ impl Leader {
             (false, _) => Ok(String::new()),
             (true, false) => Ok("no quorum; this node serves its last configuration".to_owned()),
             (true, true) => {
-                Err("another node has a leader, and this one has none; check its peer.listen port".to_owned())
+                let cause = self.fault.unwrap_or("check its peer.listen port");
+                Err(format!("another node has a leader, and this one has none; {cause}"))
             }
         }
+    }
+
+    /// A node with such a fault still serves, and all nodes may have it at once.
+    fn host(self) -> String {
+        self.fault
+            .map(|fault| format!("{fault}; `guideway status` has the details"))
+            .unwrap_or_default()
     }
 }
 
@@ -126,6 +136,11 @@ impl Readiness {
             let mut leader = self.leader();
             (leader.is_lost, leader.is_reported) = (is_lost, peer_has_leader);
         });
+    }
+
+    /// Sets the worst fault of this node's disk or clock. It is public.
+    pub(crate) fn fault(&self, fault: Option<&'static str>) {
+        self.leader().fault = fault;
     }
 
     /// Sets whether the node leaves its floating addresses to a peer that has a leader.
@@ -199,6 +214,10 @@ impl Readiness {
                 !inner.stopping.load(Ordering::Acquire),
                 "this node is shutting down",
             ),
+            ReadinessCheck {
+                name: "host",
+                result: Ok(leader.host()),
+            },
             ReadinessCheck {
                 name: ReadinessCheck::LISTENERS,
                 result: Ok(inner.unbound.lock().unwrap_or_else(PoisonError::into_inner).clone()),
@@ -282,6 +301,9 @@ mod tests {
         assert_eq!(failing(&readiness), [""; 0]);
         readiness.leader_lost(true, true);
         assert_eq!(failing(&readiness), ["leader"]);
+        readiness.fault(Some("its store has failed"));
+        let cause = readiness.checks()[4].result.clone();
+        assert!(cause.is_err_and(|cause| cause.ends_with("none; its store has failed")));
         readiness.leader_lost(false, false);
         readiness.stopping();
         assert_eq!(failing(&readiness), ["not-stopping"]);

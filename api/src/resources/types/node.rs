@@ -73,7 +73,7 @@ pub(crate) struct NodeStatus {
     /// Source addresses of the node's connections to endpoints; absent if the node did not respond in time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) source_addresses: Option<Vec<IpAddr>>,
-    /// Faults of the node's host that impair kernel forwarding or second chances; absent if none is known.
+    /// Faults of the node's disk or clock, and those of its host that impair kernel forwarding or second chances; absent if none is known.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) host_problems: Vec<NodeHostProblem>,
     /// I/O driver of the data plane; absent if the node did not respond in time.
@@ -136,7 +136,7 @@ pub(crate) struct NodeAddress {
 /// A fault of a node's host.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct NodeHostProblem {
-    /// The cause, such as ProgramNotLoaded or LargeReceiveOffload.
+    /// The cause, such as StoreFailed, DiskFull, ClockSkew or ProgramNotLoaded.
     pub(crate) reason: String,
     /// Its effect and the remedy.
     pub(crate) message: String,

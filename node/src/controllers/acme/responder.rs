@@ -236,7 +236,7 @@ fn state_at(ports: &Ports<'_>, errors: &BTreeMap<SocketAddr, io::Error>, destina
 
 /// A node without a quorum would keep a challenge for ever, so old orders are left out.
 fn pending(state: &State) -> Pending {
-    let now = Timestamp::from(clock::now().max(state.time()));
+    let now = Timestamp::from(clock::now());
     let mut pending = Pending::new();
     for certificate in state.acme_certificates() {
         let order = certificate.status.order.iter();

@@ -29,7 +29,7 @@ pub(super) async fn run(consensus: &Consensus) {
         if consensus.status().role != Role::Leader {
             continue;
         }
-        let now = consensus.time();
+        let now = consensus.agreed_time();
         let state = consensus.watch().borrow().state.clone();
         let expired = state.bans().filter(|ban| ban.has_expired(now));
         let deletions: Vec<Command> = expired.take(BATCH).map(deletion).collect();

@@ -34,7 +34,7 @@ impl Cluster for RaftCluster {
     }
 
     fn time(&self) -> UnixMillis {
-        self.0.time()
+        self.0.agreed_time()
     }
 
     fn sealer(&self) -> &dyn Sealer {

@@ -62,7 +62,7 @@ pub(super) fn start(
     let forwarding = start_forwarding(config, (consensus, &data_plane), &**parts, predecessor)?;
     let data_path = DataPath::new(consensus, member.plan.clone(), data_plane.clone(), forwarding.clone());
     // Before the first plan, so that a restart admits no banned client.
-    data_path.set_bans(bans::table(&data_path.state()));
+    data_path.set_bans(bans::table(&data_path.state(), consensus.agreed_time()));
     startup
         .phase
         .send_replace(Phase::DataPath(member.replica.clone(), data_path.clone()));

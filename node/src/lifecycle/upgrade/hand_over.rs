@@ -7,7 +7,7 @@ use std::process::Child;
 use std::time::{Duration, Instant};
 
 use guideway_admin::control::{ControlSocket, Request, Response, Upgraded};
-use guideway_consensus::Suspended;
+use guideway_consensus::{StoreHealth, Suspended};
 use guideway_dataplane::plane::handover::{ExportError, Frozen};
 
 use super::protocol::{FORMATS, Message, Offer};
@@ -73,6 +73,9 @@ impl Node {
         control: &ControlSocket,
         request: &Request,
     ) -> Result<Committed, String> {
+        if let StoreHealth::Failed { problem } = self.consensus.status().store {
+            return Err(format!("the new process needs the store, which has failed: {problem}"));
+        }
         let mut successor = start(origin, request).map_err(|error| error.to_string())?;
         let mut suspended = None;
         let transferred = async {

@@ -1,0 +1,99 @@
+//! The faults of a member's disk and clock. `guideway status`, `/readyz` and the metrics all take them from here.
+
+use std::time::Duration;
+
+use guideway_model::{NodeId, State};
+
+use crate::raft::context::Context;
+use crate::raft::time;
+use crate::runtime::clock;
+
+/// A write that takes this long means a hung disk, and not a slow one.
+const HUNG_WRITE: Duration = Duration::from_secs(10);
+
+const SYNCHRONIZE: &str = "synchronize every node's clock with NTP";
+
+/// A fault of a member's host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HostFault {
+    /// In CamelCase, like the reason of a condition.
+    pub reason: &'static str,
+    /// The cause in a few words, for those who may not see the details.
+    pub summary: &'static str,
+    /// The cause, its effect and the remedy.
+    pub message: String,
+}
+
+/// Why this node's store takes no writes, if it has failed or hangs.
+pub(crate) fn store_failure(context: &Context) -> Option<String> {
+    let running = context.raft.disk_latency().running;
+    let hung = || {
+        format!(
+            "a write to {:?} has not returned for {} s; check the disk",
+            context.config.data_dir,
+            running.as_secs()
+        )
+    };
+    context.raft.failure().or_else(|| (running >= HUNG_WRITE).then(hung))
+}
+
+/// The faults of this node, the worst first.
+pub(crate) fn own(context: &Context) -> Vec<HostFault> {
+    let fault = |reason, summary, message| HostFault {
+        reason,
+        summary,
+        message,
+    };
+    let mut faults = Vec::from_iter(store_failure(context).map(|problem| {
+        let message = format!("its store takes no writes, so it serves its last configuration: {problem}");
+        fault("StoreFailed", "its store has failed", message)
+    }));
+    let space = context.space.report();
+    if space.free_bytes < space.mark_bytes {
+        let [free, mark] = [space.free_bytes, space.mark_bytes].map(|bytes| bytes >> 20);
+        let message = format!(
+            "{:?} has {free} MiB free, and the cluster refuses changes below {mark} MiB (store.free_space_mark); free space there",
+            space.path
+        );
+        faults.push(fault("DiskFull", "its disk is full", message));
+    }
+    if let Some(skew) = time::skew(context, clock::now()) {
+        let message = format!(
+            "its clock is {skew} the cluster's, so it misjudges when certificates and tokens expire; {SYNCHRONIZE}"
+        );
+        faults.push(fault("ClockSkew", "its clock is wrong", message));
+    }
+    let state = context.applied.current().state;
+    if time::behind_state(context).is_some()
+        && let Some(skew) = time::skew(context, state.time())
+    {
+        let remedy = match state.level() < State::TIME_RECOVERY {
+            true => "upgrade every node and run `guideway cluster finalize`",
+            false => "the leader sets it back within a minute",
+        };
+        let message = format!(
+            "the cluster's time is {skew} the clocks, so Bans and joins may be refused and deadlines come late; if the clocks are wrong, \
+             {SYNCHRONIZE}, and if they are right, {remedy}"
+        );
+        faults.push(fault(
+            "ClusterTimeAhead",
+            "the cluster's time is ahead of its clock",
+            message,
+        ));
+    }
+    faults
+}
+
+/// The fault of a peer that this node cannot ask, because one of them takes the other's certificate for expired. Members renew theirs
+/// long before.
+pub(crate) fn of_peer(context: &Context, node: NodeId) -> Option<HostFault> {
+    context.timeouts.has_expired_certificate(node).then(|| HostFault {
+        reason: "ClockSkew",
+        summary: "its clock is wrong",
+        message: format!(
+            "its clock differs so much from that of {} that one takes the other's certificate for expired; {SYNCHRONIZE}",
+            context.config.facts.name
+        ),
+    })
+}
