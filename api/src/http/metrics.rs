@@ -2,22 +2,45 @@
 
 use std::time::Duration;
 
-use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
+use metrics::{counter, gauge, histogram};
 
-const REQUESTS: &str = "guideway_api_requests_total";
-const DURATION: &str = "guideway_api_request_duration_seconds";
-const WATCHES_REVOKED: &str = "guideway_api_watches_revoked_total";
-const WATCHES: &str = "guideway_api_watches_active";
-const REFUSED: &str = "guideway_api_requests_refused_total";
-const DRY_RUNS_WAITING: &str = "guideway_api_rehearsals_waiting";
-const QUEUED: &str = "guideway_api_requests_queued";
-const SIGN_INS: &str = "guideway_api_sign_ins_total";
-const SIGN_INS_FAILED: &str = "guideway_api_sign_ins_failed_total";
-const OIDC_DISCOVERIES: &str = "guideway_api_oidc_discoveries_total";
-const HANDSHAKES_FAILED: &str = "guideway_api_handshakes_failed_total";
-const AUDIT_LINES: &str = "guideway_api_audit_lines_total";
-const AUDIT_LOST: &str = "guideway_api_audit_lines_lost_total";
-const CONNECTIONS: &str = "guideway_api_connections_active";
+guideway_metrics::declare! {
+    /// Every metric of this module.
+    const ALL = [];
+
+    REQUESTS: Counter("guideway_api_requests_total", Count, ["verb", "resource", "code"]) =
+        "API requests, by verb, resource and HTTP status code";
+    DURATION: Histogram("guideway_api_request_duration_seconds", Seconds, ["verb", "resource"]) =
+        "Time from request headers to response headers, excluding watches, by verb and resource";
+    WATCHES_REVOKED: Counter("guideway_api_watches_revoked_total", Count, []) =
+        "Watches closed because the caller lost authorization or its credentials are no longer valid";
+    WATCHES: Gauge("guideway_api_watches_active", Count, ["resource"]) =
+        "Open watches, by resource";
+    REFUSED: Counter("guideway_api_requests_refused_total", Count, ["limit"]) =
+        "Requests rejected by a limit (requests, watches, session_watches, looks, body, time, managers, change_set, \
+         sign-ins, audit), and idle connections closed at the connection limit (connections)";
+    DRY_RUNS_WAITING: Gauge("guideway_api_rehearsals_waiting", Count, []) =
+        "Dry runs queued behind the one in progress";
+    QUEUED: Gauge("guideway_api_requests_queued", Count, ["queue"]) =
+        "Requests that wait behind others of the same tenant or user, by queue (writes, queries, rollouts)";
+    SIGN_INS: Counter("guideway_api_sign_ins_total", Count, []) =
+        "Dashboard sign-ins that issued a session cookie";
+    SIGN_INS_FAILED: Counter("guideway_api_sign_ins_failed_total", Count, ["reason"]) =
+        "Authentication failures, by reason (nothing, malformed, unknown, expired, certificate, impersonation, \
+         cross-site, provider: the OIDC provider is unavailable, limited)";
+    OIDC_DISCOVERIES: Counter("guideway_api_oidc_discoveries_total", Count, ["result"]) =
+        "Fetches of an OIDC provider's metadata and signing keys, by result (success, failure)";
+    HANDSHAKES_FAILED: Counter("guideway_api_handshakes_failed_total", Count, ["reason"]) =
+        "Failed TLS handshakes with API clients, by reason (timeout, certificate, crowd: too many pending handshakes \
+         from one address, other)";
+    AUDIT_LINES: Counter("guideway_api_audit_lines_total", Count, []) =
+        "Entries written to the audit log";
+    AUDIT_LOST: Counter("guideway_api_audit_lines_lost_total", Count, ["reason"]) =
+        "Audit log entries dropped, by reason (queue: the queue was full; write: writing the file failed; limit: the \
+         rate limit on denials, failures and sign-ins)";
+    CONNECTIONS: Gauge("guideway_api_connections_active", Count, []) =
+        "Open connections to the API";
+}
 
 /// A limit that a request exceeded.
 #[derive(Clone, Copy, Debug)]
@@ -82,71 +105,14 @@ pub(crate) enum AuditLoss {
 
 /// Registers the metric descriptions.
 pub fn describe() {
-    describe_counter!(
-        REQUESTS,
-        Unit::Count,
-        "API requests, by verb, resource and HTTP status code"
-    );
-    describe_histogram!(
-        DURATION,
-        Unit::Seconds,
-        "Time from request headers to response headers, excluding watches, by verb and resource"
-    );
-    describe_counter!(
-        WATCHES_REVOKED,
-        Unit::Count,
-        "Watches closed because the caller lost authorization or its credentials are no longer valid"
-    );
-    describe_gauge!(WATCHES, Unit::Count, "Open watches, by resource");
-    describe_counter!(
-        REFUSED,
-        Unit::Count,
-        "Requests rejected by a limit (requests, watches, session_watches, looks, body, time, managers, change_set, \
-         sign-ins, audit), and idle connections closed at the connection limit (connections)"
-    );
-    describe_gauge!(
-        DRY_RUNS_WAITING,
-        Unit::Count,
-        "Dry runs queued behind the one in progress"
-    );
-    describe_gauge!(
-        QUEUED,
-        Unit::Count,
-        "Requests that wait behind others of the same tenant or user, by queue (writes, queries, rollouts)"
-    );
-    describe_counter!(SIGN_INS, Unit::Count, "Dashboard sign-ins that issued a session cookie");
-    describe_counter!(
-        SIGN_INS_FAILED,
-        Unit::Count,
-        "Authentication failures, by reason (nothing, malformed, unknown, expired, certificate, impersonation, \
-         cross-site, provider: the OIDC provider is unavailable, limited)"
-    );
-    describe_counter!(
-        OIDC_DISCOVERIES,
-        Unit::Count,
-        "Fetches of an OIDC provider's metadata and signing keys, by result (success, failure)"
-    );
-    describe_counter!(
-        HANDSHAKES_FAILED,
-        Unit::Count,
-        "Failed TLS handshakes with API clients, by reason (timeout, certificate, crowd: too many pending handshakes \
-         from one address, other)"
-    );
-    describe_counter!(AUDIT_LINES, Unit::Count, "Entries written to the audit log");
-    describe_counter!(
-        AUDIT_LOST,
-        Unit::Count,
-        "Audit log entries dropped, by reason (queue: the queue was full; write: writing the file failed; limit: the \
-         rate limit on denials, failures and sign-ins)"
-    );
-    describe_gauge!(CONNECTIONS, Unit::Count, "Open connections to the API");
+    guideway_metrics::describe(ALL);
 }
 
 /// Records a response. Watches are excluded from the latency histogram.
 pub(crate) fn answered(verb: &'static str, resource: &'static str, code: u16, took: Duration) {
-    counter!(REQUESTS, "verb" => verb, "resource" => resource, "code" => code.to_string()).increment(1);
+    counter!(REQUESTS.name, "verb" => verb, "resource" => resource, "code" => code.to_string()).increment(1);
     if verb != "watch" {
-        histogram!(DURATION, "verb" => verb, "resource" => resource).record(took.as_secs_f64());
+        histogram!(DURATION.name, "verb" => verb, "resource" => resource).record(took.as_secs_f64());
     }
 }
 
@@ -165,12 +131,12 @@ pub(crate) fn refused(bound: Bound) {
         Bound::SignIns => "sign-ins",
         Bound::Audit => "audit",
     };
-    counter!(REFUSED, "limit" => limit).increment(1);
+    counter!(REFUSED.name, "limit" => limit).increment(1);
 }
 
 /// A dashboard signed in.
 pub(crate) fn signed_in() {
-    counter!(SIGN_INS).increment(1);
+    counter!(SIGN_INS.name).increment(1);
 }
 
 /// Counts an authentication failure.
@@ -186,22 +152,22 @@ pub(crate) fn sign_in_failed(kind: AuthFailureKind) {
         AuthFailureKind::Provider => "provider",
         AuthFailureKind::Limited => "limited",
     };
-    counter!(SIGN_INS_FAILED, "reason" => reason).increment(1);
+    counter!(SIGN_INS_FAILED.name, "reason" => reason).increment(1);
 }
 
 /// Counts a fetch of an OIDC provider's metadata and keys.
 pub(crate) fn oidc_discovery(succeeded: bool) {
-    counter!(OIDC_DISCOVERIES, "result" => if succeeded { "success" } else { "failure" }).increment(1);
+    counter!(OIDC_DISCOVERIES.name, "result" => if succeeded { "success" } else { "failure" }).increment(1);
 }
 
 /// A TLS handshake failed.
 pub(crate) fn handshake_failed(reason: &'static str) {
-    counter!(HANDSHAKES_FAILED, "reason" => reason).increment(1);
+    counter!(HANDSHAKES_FAILED.name, "reason" => reason).increment(1);
 }
 
 /// A line was written to the audit log.
 pub(crate) fn audit_written(lines: usize) {
-    counter!(AUDIT_LINES).increment(lines as u64);
+    counter!(AUDIT_LINES.name).increment(lines as u64);
 }
 
 /// Counts a dropped audit log entry.
@@ -211,12 +177,12 @@ pub(crate) fn audit_lost(loss: AuditLoss) {
         AuditLoss::Write => "write",
         AuditLoss::Limit => "limit",
     };
-    counter!(AUDIT_LOST, "reason" => reason).increment(1);
+    counter!(AUDIT_LOST.name, "reason" => reason).increment(1);
 }
 
 /// Counts a watch that was closed because it lost authorization.
 pub(crate) fn watch_revoked() {
-    counter!(WATCHES_REVOKED).increment(1);
+    counter!(WATCHES_REVOKED.name).increment(1);
 }
 
 /// Counts a watch from now until it is dropped.
@@ -224,7 +190,7 @@ pub(crate) struct WatchCount(metrics::Gauge);
 
 impl WatchCount {
     pub(crate) fn start(resource: &'static str) -> WatchCount {
-        let active = gauge!(WATCHES, "resource" => resource);
+        let active = gauge!(WATCHES.name, "resource" => resource);
         active.increment(1);
         WatchCount(active)
     }
@@ -241,11 +207,11 @@ pub(crate) struct Waiting(metrics::Gauge);
 
 impl Waiting {
     pub(crate) fn dry_run() -> Waiting {
-        Waiting::start(gauge!(DRY_RUNS_WAITING))
+        Waiting::start(gauge!(DRY_RUNS_WAITING.name))
     }
 
     pub(crate) fn in_queue(queue: &'static str) -> Waiting {
-        Waiting::start(gauge!(QUEUED, "queue" => queue))
+        Waiting::start(gauge!(QUEUED.name, "queue" => queue))
     }
 
     fn start(waiting: metrics::Gauge) -> Waiting {
@@ -265,7 +231,7 @@ pub(crate) struct ConnectionCount(metrics::Gauge);
 
 impl ConnectionCount {
     pub(crate) fn start() -> ConnectionCount {
-        let active = gauge!(CONNECTIONS);
+        let active = gauge!(CONNECTIONS.name);
         active.increment(1);
         ConnectionCount(active)
     }

@@ -1,105 +1,64 @@
 //! Metrics of kernel forwarding. Its sessions also count in the data plane's listener and endpoint metrics.
 
-use metrics::{Counter, Gauge, counter, describe_counter, describe_gauge, gauge};
+use metrics::{Counter, Gauge, counter, gauge};
 
 use crate::abi;
 use crate::problem::HostProblem;
 
-/// Describes every metric to the recorder.
-pub fn describe_metrics() {
-    describe_stack_counters();
-    describe_gauge!(
-        "guideway_forwarding_flows",
-        "Used slots of the flow table: carried by this node, replica, closed or affinity. New flows are dropped when it is full (labels: state)"
-    );
-    describe_gauge!(
-        "guideway_forwarding_flows_limit",
-        "Slots of the flow table (forwarding.max_flows); 0 until a route is forwarded"
-    );
-    describe_gauge!(
-        "guideway_forwarding_half_open_flows",
-        "TCP flows whose handshake is not complete; at most a quarter of the table, which the listeners share"
-    );
-    describe_gauge!(
-        "guideway_forwarding_nat_ports_used_ratio",
-        "Share of this node's NAT source ports in use toward the busiest endpoint"
-    );
-    describe_gauge!(
-        "guideway_forwarding_peers_synchronized",
-        "Other nodes whose flows this node has and follows"
-    );
-    describe_gauge!(
-        "guideway_forwarding_host_problem",
-        "1 while a fault of the host impairs kernel forwarding or second chances; `guideway status` has the details (labels: reason)"
-    );
-    describe_gauge!(
-        "guideway_forwarding_flooded_listeners",
-        "Forwarded listeners whose new flows exceed their share of the flow table; their routes report Flooded"
-    );
-    describe_counter!(
-        "guideway_forwarding_syn_cookies_total",
-        "SYN cookies that flooded NAT listeners sent, and those that came back valid (labels: result)"
-    );
-    describe_counter!(
-        "guideway_forwarding_stateless_packets_total",
-        "Packets that DirectReturn listeners forwarded without a flow, during or after a flood"
-    );
-    describe_counter!(
-        "guideway_forwarding_host_repairs_total",
-        "Times that the node restored a tc filter, a rule or route, or its place ahead of other tc programs (labels: object)"
-    );
-    describe_counter!(
-        "guideway_forwarding_nat_ports_exhausted_total",
-        "Packets that found no free NAT source port"
-    );
-    describe_counter!(
-        "guideway_forwarding_packets_dropped_total",
-        "Packets that the BPF program dropped (labels: reason)"
-    );
-    describe_counter!(
-        "guideway_forwarding_records_total",
-        "Replication records: sent, accepted, or dropped as unauthenticated or replayed (labels: result)"
-    );
-    describe_counter!(
-        "guideway_forwarding_repairs_total",
-        "Flows that this node got from the replication stream instead of a record"
-    );
-    describe_counter!(
-        "guideway_forwarding_snapshots_total",
-        "Snapshots of the flow table that this node began to send"
-    );
-    describe_counter!(
-        "guideway_forwarding_second_chances_total",
-        "TCP packets passed to another node that may have their connection"
-    );
-    describe_counter!(
-        "guideway_forwarding_events_lost_total",
-        "Dropped packets that were neither answered nor counted for their listener, because the event buffer was full"
-    );
+guideway_metrics::declare! {
+    /// Every metric of this module.
+    const ALL = [];
+
+    FLOWS: Gauge("guideway_forwarding_flows", Count, ["state"]) =
+        "Used slots of the flow table: carried by this node, replica, closed or affinity. New flows are dropped when \
+         it is full";
+    FLOWS_LIMIT: Gauge("guideway_forwarding_flows_limit", Count, []) =
+        "Slots of the flow table (forwarding.max_flows); 0 until a route is forwarded";
+    HALF_OPEN_FLOWS: Gauge("guideway_forwarding_half_open_flows", Count, []) =
+        "TCP flows whose handshake is not complete; at most a quarter of the table, which the listeners share";
+    NAT_PORTS_USED_RATIO: Gauge("guideway_forwarding_nat_ports_used_ratio", Count, []) =
+        "Share of this node's NAT source ports in use toward the busiest endpoint";
+    PEERS_SYNCHRONIZED: Gauge("guideway_forwarding_peers_synchronized", Count, []) =
+        "Other nodes whose flows this node has and follows";
+    HOST_PROBLEM: Gauge("guideway_forwarding_host_problem", Count, ["reason"]) =
+        "1 while a fault of the host impairs kernel forwarding or second chances; `guideway status` has the details";
+    FLOODED_LISTENERS: Gauge("guideway_forwarding_flooded_listeners", Count, []) =
+        "Forwarded listeners whose new flows exceed their share of the flow table; their routes report Flooded";
+    SYN_COOKIES: Counter("guideway_forwarding_syn_cookies_total", Count, ["result"]) =
+        "SYN cookies that flooded NAT listeners sent, and those that came back valid";
+    STATELESS_PACKETS: Counter("guideway_forwarding_stateless_packets_total", Count, []) =
+        "Packets that DirectReturn listeners forwarded without a flow, during or after a flood";
+    HOST_REPAIRS: Counter("guideway_forwarding_host_repairs_total", Count, ["object"]) =
+        "Times that the node restored a tc filter, a rule or route, or its place ahead of other tc programs";
+    NAT_PORTS_EXHAUSTED: Counter("guideway_forwarding_nat_ports_exhausted_total", Count, []) =
+        "Packets that found no free NAT source port";
+    PACKETS_DROPPED: Counter("guideway_forwarding_packets_dropped_total", Count, ["reason"]) =
+        "Packets that the BPF program dropped";
+    RECORDS: Counter("guideway_forwarding_records_total", Count, ["result"]) =
+        "Replication records: sent, accepted, or dropped as unauthenticated or replayed";
+    REPAIRS: Counter("guideway_forwarding_repairs_total", Count, []) =
+        "Flows that this node got from the replication stream instead of a record";
+    SNAPSHOTS: Counter("guideway_forwarding_snapshots_total", Count, []) =
+        "Snapshots of the flow table that this node began to send";
+    SECOND_CHANCES: Counter("guideway_forwarding_second_chances_total", Count, []) =
+        "TCP packets passed to another node that may have their connection";
+    EVENTS_LOST: Counter("guideway_forwarding_events_lost_total", Count, []) =
+        "Dropped packets that were neither answered nor counted for their listener, because the event buffer was full";
+    PATH_MTU_ERRORS: Counter("guideway_forwarding_path_mtu_errors_total", Count, []) =
+        "ICMP errors from which the node learned the path MTU toward a NAT client";
+    PACKETS_SPLIT: Counter("guideway_forwarding_packets_split_total", Count, []) =
+        "NAT replies that the node split into smaller segments or fragments for their client's path MTU";
+    FRAGMENTS_HELD: Counter("guideway_forwarding_fragments_held_total", Count, []) =
+        "Fragments that arrived before their first, and waited for it";
+    NAT_PORTS_RECLAIMED: Counter("guideway_forwarding_nat_ports_reclaimed_total", Count, []) =
+        "Closed flows that were removed early, because a new flow needed their NAT source port";
+    TIME_WAIT_RESETS: Counter("guideway_forwarding_time_wait_resets_total", Count, []) =
+        "New NAT connections whose source port was still in TIME-WAIT at the endpoint";
 }
 
-/// The counters of path MTU handling, fragments and port reuse.
-fn describe_stack_counters() {
-    describe_counter!(
-        "guideway_forwarding_path_mtu_errors_total",
-        "ICMP errors from which the node learned the path MTU toward a NAT client"
-    );
-    describe_counter!(
-        "guideway_forwarding_packets_split_total",
-        "NAT replies that the node split into smaller segments or fragments for their client's path MTU"
-    );
-    describe_counter!(
-        "guideway_forwarding_fragments_held_total",
-        "Fragments that arrived before their first, and waited for it"
-    );
-    describe_counter!(
-        "guideway_forwarding_nat_ports_reclaimed_total",
-        "Closed flows that were removed early, because a new flow needed their NAT source port"
-    );
-    describe_counter!(
-        "guideway_forwarding_time_wait_resets_total",
-        "New NAT connections whose source port was still in TIME-WAIT at the endpoint"
-    );
+/// Describes every metric to the recorder.
+pub fn describe_metrics() {
+    guideway_metrics::describe(ALL);
 }
 
 pub(crate) struct Metrics {
@@ -125,48 +84,39 @@ impl Metrics {
         describe_metrics();
         let kernel = abi::Counter::ALL.into_iter().map(|(source, label)| {
             let metric = match source {
-                abi::Counter::SecondChances => counter!("guideway_forwarding_second_chances_total"),
-                abi::Counter::EventsLost => counter!("guideway_forwarding_events_lost_total"),
+                abi::Counter::SecondChances => counter!(SECOND_CHANCES.name),
+                abi::Counter::EventsLost => counter!(EVENTS_LOST.name),
                 abi::Counter::CookiesSent | abi::Counter::CookiesAccepted => {
-                    counter!("guideway_forwarding_syn_cookies_total", "result" => label)
+                    counter!(SYN_COOKIES.name, "result" => label)
                 }
-                abi::Counter::Stateless => counter!("guideway_forwarding_stateless_packets_total"),
-                abi::Counter::PathMtuErrors => counter!("guideway_forwarding_path_mtu_errors_total"),
-                abi::Counter::PacketsSplit => counter!("guideway_forwarding_packets_split_total"),
-                abi::Counter::FragmentsHeld => counter!("guideway_forwarding_fragments_held_total"),
-                abi::Counter::PortsReclaimed => counter!("guideway_forwarding_nat_ports_reclaimed_total"),
-                abi::Counter::TimeWaitResets => counter!("guideway_forwarding_time_wait_resets_total"),
+                abi::Counter::Stateless => counter!(STATELESS_PACKETS.name),
+                abi::Counter::PathMtuErrors => counter!(PATH_MTU_ERRORS.name),
+                abi::Counter::PacketsSplit => counter!(PACKETS_SPLIT.name),
+                abi::Counter::FragmentsHeld => counter!(FRAGMENTS_HELD.name),
+                abi::Counter::PortsReclaimed => counter!(NAT_PORTS_RECLAIMED.name),
+                abi::Counter::TimeWaitResets => counter!(TIME_WAIT_RESETS.name),
                 _ if (abi::Counter::RecordsSent..=abi::Counter::RecordsReplayed).contains(&source) => {
-                    counter!("guideway_forwarding_records_total", "result" => label)
+                    counter!(RECORDS.name, "result" => label)
                 }
-                _ => counter!("guideway_forwarding_packets_dropped_total", "reason" => label),
+                _ => counter!(PACKETS_DROPPED.name, "reason" => label),
             };
             (source, metric, 0)
         });
-        let exhausted = (
-            abi::Counter::PortsExhausted,
-            counter!("guideway_forwarding_nat_ports_exhausted_total"),
-            0,
-        );
+        let exhausted = (abi::Counter::PortsExhausted, counter!(NAT_PORTS_EXHAUSTED.name), 0);
         Metrics {
-            flows: ["carried", "replica", "closed", "affinity"]
-                .map(|state| gauge!("guideway_forwarding_flows", "state" => state)),
-            limit: gauge!("guideway_forwarding_flows_limit"),
-            half_open: gauge!("guideway_forwarding_half_open_flows"),
-            flooded: gauge!("guideway_forwarding_flooded_listeners"),
-            ports_used: gauge!("guideway_forwarding_nat_ports_used_ratio"),
-            synchronized: gauge!("guideway_forwarding_peers_synchronized"),
-            problems: HostProblem::ALL.map(|problem| {
-                (
-                    problem,
-                    gauge!("guideway_forwarding_host_problem", "reason" => problem.reason()),
-                )
-            }),
-            filter_repairs: counter!("guideway_forwarding_host_repairs_total", "object" => "filter"),
-            routing_repairs: counter!("guideway_forwarding_host_repairs_total", "object" => "routing"),
-            order_repairs: counter!("guideway_forwarding_host_repairs_total", "object" => "order"),
-            repairs: counter!("guideway_forwarding_repairs_total"),
-            snapshots: counter!("guideway_forwarding_snapshots_total"),
+            flows: ["carried", "replica", "closed", "affinity"].map(|state| gauge!(FLOWS.name, "state" => state)),
+            limit: gauge!(FLOWS_LIMIT.name),
+            half_open: gauge!(HALF_OPEN_FLOWS.name),
+            flooded: gauge!(FLOODED_LISTENERS.name),
+            ports_used: gauge!(NAT_PORTS_USED_RATIO.name),
+            synchronized: gauge!(PEERS_SYNCHRONIZED.name),
+            problems: HostProblem::ALL
+                .map(|problem| (problem, gauge!(HOST_PROBLEM.name, "reason" => problem.reason()))),
+            filter_repairs: counter!(HOST_REPAIRS.name, "object" => "filter"),
+            routing_repairs: counter!(HOST_REPAIRS.name, "object" => "routing"),
+            order_repairs: counter!(HOST_REPAIRS.name, "object" => "order"),
+            repairs: counter!(REPAIRS.name),
+            snapshots: counter!(SNAPSHOTS.name),
             kernel: kernel.chain([exhausted]).collect(),
         }
     }

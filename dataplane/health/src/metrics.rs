@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 
 use guideway_plan::fair;
 use guideway_plan::health::CheckTarget;
-use metrics::{Counter, Gauge, Unit};
+use metrics::{Counter, Gauge};
 
 use crate::core::schedule::Found;
 
@@ -21,48 +21,44 @@ pub struct Metric {
 }
 
 /// Every metric.
-pub const ALL: &[Metric] = &[CHECKS, LATE, IN_FLIGHT, CAPACITY, POOLED, CHECKED, DOWN, FAILING];
+pub const ALL: &[Metric] = &{
+    let mut all = [Metric {
+        name: "",
+        counts: false,
+        help: "",
+    }; DECLARED.len()];
+    let mut index = 0;
+    while index < all.len() {
+        let guideway_metrics::Metric { name, kind, help, .. } = DECLARED[index];
+        let counts = matches!(kind, guideway_metrics::MetricKind::Counter);
+        all[index] = Metric { name, counts, help };
+        index += 1;
+    }
+    all
+};
 
-const CHECKS: Metric = Metric {
-    name: "guideway_health_checks_total",
-    counts: true,
-    help: "Completed health check probes, by type and result (passed, failed, not_sent) (labels: type, result)",
-};
-const LATE: Metric = Metric {
-    name: "guideway_health_checks_late_total",
-    counts: true,
-    help: "Probes that waited more than 100 ms for a slot because too many were in flight",
-};
-const IN_FLIGHT: Metric = Metric {
-    name: "guideway_health_checks_under_way",
-    counts: false,
-    help: "Probes in flight",
-};
-const CAPACITY: Metric = Metric {
-    name: "guideway_health_checks_capacity",
-    counts: false,
-    help: "Maximum number of probes in flight; not configurable",
-};
-const POOLED: Metric = Metric {
-    name: "guideway_health_sockets_spare",
-    counts: false,
-    help: "Sockets pooled for reuse by probes: per address family, one for every 20 endpoints and at most 256",
-};
-const CHECKED: Metric = Metric {
-    name: "guideway_health_endpoints_checked",
-    counts: false,
-    help: "Endpoints that this node probes, counted once per health check",
-};
-const DOWN: Metric = Metric {
-    name: "guideway_health_endpoints_down",
-    counts: false,
-    help: "Probed endpoints that are DOWN on this node, regardless of their cluster-wide health",
-};
-const FAILING: Metric = Metric {
-    name: "guideway_health_endpoint_failing",
-    counts: false,
-    help: "1 if the endpoint is DOWN on this node, 0 once it is UP again; reported for at most 1000 checked endpoints, and 800 of one namespace (labels: endpoint, type)",
-};
+guideway_metrics::declare! {
+    /// Every metric of this module.
+    const DECLARED = [];
+
+    CHECKS: Counter("guideway_health_checks_total", Count, ["type", "result"]) =
+        "Completed health check probes, by type and result (passed, failed, not_sent)";
+    LATE: Counter("guideway_health_checks_late_total", Count, []) =
+        "Probes that waited more than 100 ms for a slot because too many were in flight";
+    IN_FLIGHT: Gauge("guideway_health_checks_under_way", Count, []) =
+        "Probes in flight";
+    CAPACITY: Gauge("guideway_health_checks_capacity", Count, []) =
+        "Maximum number of probes in flight; not configurable";
+    POOLED: Gauge("guideway_health_sockets_spare", Count, []) =
+        "Sockets pooled for reuse by probes: per address family, one for every 20 endpoints and at most 256";
+    CHECKED: Gauge("guideway_health_endpoints_checked", Count, []) =
+        "Endpoints that this node probes, counted once per health check";
+    DOWN: Gauge("guideway_health_endpoints_down", Count, []) =
+        "Probed endpoints that are DOWN on this node, regardless of their cluster-wide health";
+    FAILING: Gauge("guideway_health_endpoint_failing", Count, ["endpoint", "type"]) =
+        "1 if the endpoint is DOWN on this node, 0 once it is UP again; reported for at most 1000 checked endpoints, \
+         and 800 of one namespace";
+}
 
 /// Maximum number of per-endpoint series.
 const MAX_ENDPOINT_SERIES: usize = 1000;
@@ -72,13 +68,7 @@ type Labels = (String, &'static str);
 
 /// Registers the metric descriptions.
 pub fn describe_metrics() {
-    for metric in ALL {
-        if metric.counts {
-            metrics::describe_counter!(metric.name, Unit::Count, metric.help);
-        } else {
-            metrics::describe_gauge!(metric.name, Unit::Count, metric.help);
-        }
-    }
+    guideway_metrics::describe(DECLARED);
 }
 
 /// Metric handles.

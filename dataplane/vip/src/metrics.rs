@@ -4,7 +4,7 @@ use std::io;
 
 use guideway_plan::NodeId;
 use guideway_plan::floating::{AddressReport, MoveReason};
-use metrics::{Counter, Gauge, counter, describe_counter, describe_gauge, gauge};
+use metrics::{Counter, Gauge, counter, gauge};
 
 use crate::View;
 
@@ -18,24 +18,24 @@ const REASONS: [MoveReason; 7] = [
     MoveReason::Placement,
 ];
 
+guideway_metrics::declare! {
+    /// Every metric of this module.
+    const ALL = [];
+
+    ADDRESSES: Gauge("guideway_vip_addresses", Count, ["state"]) =
+        "Floating addresses that the cluster announces, by their state on this node: held, standby or problem; at \
+         most 1024";
+    MOVES: Counter("guideway_vip_moves_total", Count, ["reason"]) =
+        "Floating addresses that this node has taken, by the reason in status.lastMove";
+    HEARTBEATS: Counter("guideway_vip_heartbeats_total", Count, ["result"]) =
+        "Heartbeat datagrams: sent, received, or rejected because they are malformed or from another cluster";
+    SEND_ERRORS: Counter("guideway_vip_send_errors_total", Count, []) =
+        "Heartbeats and ARP or NDP messages that the kernel refused to send";
+}
+
 /// Describes every metric to the recorder.
 pub fn describe_metrics() {
-    describe_gauge!(
-        "guideway_vip_addresses",
-        "Floating addresses that the cluster announces, by their state on this node: held, standby or problem; at most 1024 (labels: state)"
-    );
-    describe_counter!(
-        "guideway_vip_moves_total",
-        "Floating addresses that this node has taken, by the reason in status.lastMove (labels: reason)"
-    );
-    describe_counter!(
-        "guideway_vip_heartbeats_total",
-        "Heartbeat datagrams: sent, received, or rejected because they are malformed or from another cluster (labels: result)"
-    );
-    describe_counter!(
-        "guideway_vip_send_errors_total",
-        "Heartbeats and ARP or NDP messages that the kernel refused to send"
-    );
+    guideway_metrics::describe(ALL);
 }
 
 pub(crate) struct Metrics {
@@ -51,19 +51,14 @@ pub(crate) struct Metrics {
 impl Metrics {
     pub(crate) fn register() -> Metrics {
         describe_metrics();
-        let heartbeats = |result| counter!("guideway_vip_heartbeats_total", "result" => result);
+        let heartbeats = |result| counter!(HEARTBEATS.name, "result" => result);
         Metrics {
             heartbeats_sent: heartbeats("sent"),
             heartbeats_received: heartbeats("received"),
             heartbeats_rejected: heartbeats("rejected"),
-            send_errors: counter!("guideway_vip_send_errors_total"),
-            moves: REASONS.map(|reason| {
-                (
-                    reason,
-                    counter!("guideway_vip_moves_total", "reason" => reason.to_string()),
-                )
-            }),
-            addresses: ["held", "problem", "standby"].map(|state| gauge!("guideway_vip_addresses", "state" => state)),
+            send_errors: counter!(SEND_ERRORS.name),
+            moves: REASONS.map(|reason| (reason, counter!(MOVES.name, "reason" => reason.to_string()))),
+            addresses: ["held", "problem", "standby"].map(|state| gauge!(ADDRESSES.name, "state" => state)),
         }
     }
 

@@ -1,48 +1,39 @@
 //! Metrics of the mirror. Only the Raft leader has nonzero gauges.
 
-use metrics::{Counter, Gauge, Unit, counter, describe_counter, describe_gauge, gauge};
+use metrics::{Counter, Gauge, counter, gauge};
 
-const CONNECTED: &str = "guideway_kubernetes_connected";
-const LAG: &str = "guideway_kubernetes_lag_seconds";
-const OBJECTS: &str = "guideway_kubernetes_objects";
-const REJECTED: &str = "guideway_kubernetes_rejected_objects";
-const FAILING: &str = "guideway_kubernetes_failing_watches";
-const COMMITS: &str = "guideway_kubernetes_commits_total";
-const REQUESTS: &str = "guideway_kubernetes_requests_total";
+guideway_metrics::declare! {
+    /// Every metric of this module.
+    const ALL = [];
+
+    CONNECTED: Gauge("guideway_kubernetes_connected", Count, ["source"]) =
+        "1 while this node leads and the source's API server accepts its requests";
+    LAG: Gauge("guideway_kubernetes_lag_seconds", Seconds, ["source"]) =
+        "Time from receiving the latest change to committing it; while the source is not synced, the time since it \
+         was";
+    OBJECTS: Gauge("guideway_kubernetes_objects", Count, ["source"]) =
+        "Mirrored objects";
+    REJECTED: Gauge("guideway_kubernetes_rejected_objects", Count, ["source"]) =
+        "Objects that are invalid, collide with another, or exceed a quota or limit";
+    FAILING: Gauge("guideway_kubernetes_failing_watches", Count, ["source"]) =
+        "Watches that fail and are retried with backoff";
+    COMMITS: Counter("guideway_kubernetes_commits_total", Count, ["source"]) =
+        "Raft entries that the mirror has written";
+    REQUESTS: Counter("guideway_kubernetes_requests_total", Count, ["source", "verb"]) =
+        "Requests to the API server by verb: probe, list, watch or patch";
+}
 
 /// Describes every metric to the recorder.
 pub fn describe_metrics() {
-    describe_gauge!(
-        CONNECTED,
-        "1 while this node leads and the source's API server accepts its requests (labels: source)"
-    );
-    describe_gauge!(
-        LAG,
-        Unit::Seconds,
-        "Time from receiving the latest change to committing it; while the source is not synced, the time since it was (labels: source)"
-    );
-    describe_gauge!(OBJECTS, "Mirrored objects (labels: source)");
-    describe_gauge!(
-        REJECTED,
-        "Objects that are invalid, collide with another, or exceed a quota or limit (labels: source)"
-    );
-    describe_gauge!(
-        FAILING,
-        "Watches that fail and are retried with backoff (labels: source)"
-    );
-    describe_counter!(COMMITS, "Raft entries that the mirror has written (labels: source)");
-    describe_counter!(
-        REQUESTS,
-        "Requests to the API server by verb: probe, list, watch or patch (labels: source, verb)"
-    );
+    guideway_metrics::describe(ALL);
 }
 
 pub(crate) fn commits(source: &str) -> Counter {
-    counter!(COMMITS, "source" => source.to_owned())
+    counter!(COMMITS.name, "source" => source.to_owned())
 }
 
 pub(crate) fn requests(source: &str, verb: &'static str) -> Counter {
-    counter!(REQUESTS, "source" => source.to_owned(), "verb" => verb)
+    counter!(REQUESTS.name, "source" => source.to_owned(), "verb" => verb)
 }
 
 /// The gauges of one source. Dropping them sets them to 0.
@@ -59,11 +50,11 @@ impl Gauges {
         describe_metrics();
         let gauge = |name: &'static str| gauge!(name, "source" => source.to_owned());
         Gauges {
-            connected: gauge(CONNECTED),
-            lag: gauge(LAG),
-            objects: gauge(OBJECTS),
-            rejected: gauge(REJECTED),
-            failing: gauge(FAILING),
+            connected: gauge(CONNECTED.name),
+            lag: gauge(LAG.name),
+            objects: gauge(OBJECTS.name),
+            rejected: gauge(REJECTED.name),
+            failing: gauge(FAILING.name),
         }
     }
 }

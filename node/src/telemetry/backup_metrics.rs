@@ -1,10 +1,18 @@
 //! The metrics of scheduled backups. A node without a schedule has none.
 
-use metrics::{Counter, Gauge, Unit};
+use metrics::{Counter, Gauge};
 
-const AGE: &str = "guideway_node_backup_age_seconds";
-const INTERVAL: &str = "guideway_node_backup_interval_seconds";
-const BACKUPS: &str = "guideway_node_backups_total";
+guideway_metrics::declare! {
+    /// Every metric of this module.
+    const ALL = [];
+
+    AGE: Gauge("guideway_node_backup_age_seconds", Seconds, []) =
+        "Age of this node's newest scheduled backup; infinite if there is none";
+    INTERVAL: Gauge("guideway_node_backup_interval_seconds", Seconds, []) =
+        "The configured backup.interval";
+    BACKUPS: Counter("guideway_node_backups_total", Count, ["result"]) =
+        "Scheduled backups, by result (written, failed)";
+}
 
 pub(crate) struct BackupMetrics {
     pub(crate) age: Gauge,
@@ -17,20 +25,14 @@ impl BackupMetrics {
     pub(crate) fn register() -> BackupMetrics {
         describe();
         BackupMetrics {
-            age: metrics::gauge!(AGE),
-            interval: metrics::gauge!(INTERVAL),
-            written: metrics::counter!(BACKUPS, "result" => "written"),
-            failed: metrics::counter!(BACKUPS, "result" => "failed"),
+            age: metrics::gauge!(AGE.name),
+            interval: metrics::gauge!(INTERVAL.name),
+            written: metrics::counter!(BACKUPS.name, "result" => "written"),
+            failed: metrics::counter!(BACKUPS.name, "result" => "failed"),
         }
     }
 }
 
 pub(super) fn describe() {
-    metrics::describe_gauge!(
-        AGE,
-        Unit::Seconds,
-        "Age of this node's newest scheduled backup; infinite if there is none"
-    );
-    metrics::describe_gauge!(INTERVAL, Unit::Seconds, "The configured backup.interval");
-    metrics::describe_counter!(BACKUPS, Unit::Count, "Scheduled backups, by result (written, failed)");
+    guideway_metrics::describe(ALL);
 }

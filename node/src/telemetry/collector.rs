@@ -1,12 +1,12 @@
 //! Metrics that are computed at each scrape: the standard `process_*` family, and the cluster as this node sees it.
 //!
-//! They bypass the recorder, which cannot drop the series of a deleted object and has no counters with fractions.
+//! They bypass the recorder, so they show one moment of the state, and a counter may have fractions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use guideway_consensus::Consensus;
-use guideway_dataplane::metrics::{Metric, MetricKind};
+use guideway_metrics::{Metric, MetricKind};
 use guideway_model::certificate::certificate_info;
 use guideway_model::meta::Timestamp;
 use guideway_model::node::Protocol;
@@ -15,145 +15,58 @@ use guideway_model::resource::Announce;
 use guideway_model::serving::{self, Problems};
 use guideway_model::traffic::{Availability, Key, inventory_with};
 use guideway_model::{Kind, Object, ObjectKey, Plan, State};
-use metrics::Unit;
 
 use crate::data_path::CurrentPlan;
 use crate::system::process::ProcessStats;
 
-const fn gauge(name: &'static str, unit: Unit, labels: &'static [&'static str], help: &'static str) -> Metric {
-    Metric {
-        name,
-        kind: MetricKind::Gauge,
-        unit,
-        labels,
-        help,
-    }
+guideway_metrics::declare! {
+    /// Every metric of this module.
+    pub(super) const ALL = [];
+
+    CPU: Counter("process_cpu_seconds_total", Seconds, []) =
+        "User and system CPU time";
+    OPEN_FDS: Gauge("process_open_fds", Count, []) =
+        "Open file descriptors";
+    MAX_FDS: Gauge("process_max_fds", Count, []) =
+        "File descriptor limit";
+    RESIDENT: Gauge("process_resident_memory_bytes", Bytes, []) =
+        "Resident memory";
+    VIRTUAL: Gauge("process_virtual_memory_bytes", Bytes, []) =
+        "Virtual memory";
+    START_TIME: Gauge("process_start_time_seconds", Seconds, []) =
+        "Unix time at which the process started";
+    THREADS: Gauge("process_threads", Count, []) =
+        "Threads";
+    VOTERS: Gauge("guideway_cluster_voters", Count, []) =
+        "Voting members";
+    VOTERS_REACHABLE: Gauge("guideway_cluster_voters_reachable", Count, []) =
+        "Voting members that this node reaches, itself included";
+    NODE_LIVE: Gauge("guideway_cluster_node_live", Count, ["node"]) =
+        "1 if the cluster considers the member live, otherwise 0";
+    ADDRESS_OWNERS: Gauge("guideway_cluster_address_owners", Count, ["address", "pool"]) =
+        "Nodes that announce a floating address of a Layer2, BGP or Hook pool";
+    ADDRESS_HOOK_FAILURES: Gauge("guideway_cluster_address_hook_failures", Count, ["address", "pool"]) =
+        "Consecutive failed hook calls of a floating address's owner";
+    ROUTE_ENDPOINTS: Gauge("guideway_cluster_route_endpoints", Count, ["route", "protocol"]) =
+        "Endpoints of a route that a listener serves";
+    ROUTE_ENDPOINTS_UP: Gauge("guideway_cluster_route_endpoints_up", Count, ["route", "protocol"]) =
+        "Endpoints of a route that take new sessions: not down, draining or on standby";
+    WRITER: Gauge("guideway_cluster_writer", Count, ["backend", "endpoint"]) =
+        "1 for the writer of a Backend with singleWriter; 0 with an empty endpoint while it has none";
+    WRITER_EPOCH: Gauge("guideway_cluster_writer_epoch", Count, ["backend"]) =
+        "The epoch of a Backend with singleWriter, which rises with each new writer";
+    PROBLEM: Gauge("guideway_cluster_problem", Count, ["scope", "name", "reason", "state"]) =
+        "1 for each problem that `guideway stats` shows. scope is route, listener, namespace or cluster, and state is \
+         down or degraded";
+    CERTIFICATE_EXPIRES: Gauge("guideway_cluster_certificate_expires_seconds", Seconds, ["secret"]) =
+        "Expiry of a certificate that a listener presents to clients or endpoints, as a Unix timestamp";
+    ACME_RENEWABLE: Gauge("guideway_cluster_acme_certificate_renewable", Count, ["certificate", "secret"]) =
+        "0 while the orders of an ACMECertificate fail or cannot start, otherwise 1";
+    ACME_FAILURES: Gauge("guideway_cluster_acme_certificate_failures", Count, ["certificate", "secret"]) =
+        "Consecutive failed orders of an ACMECertificate";
+    ACME_LIFETIME_LEFT: Gauge("guideway_cluster_acme_certificate_lifetime_left_ratio", Count, ["certificate", "secret"]) =
+        "Share of the lifetime that the certificate of an ACMECertificate has left, from 1 to 0";
 }
-
-const CPU: Metric = Metric {
-    kind: MetricKind::Counter,
-    ..gauge(
-        "process_cpu_seconds_total",
-        Unit::Seconds,
-        &[],
-        "User and system CPU time",
-    )
-};
-const OPEN_FDS: Metric = gauge("process_open_fds", Unit::Count, &[], "Open file descriptors");
-const MAX_FDS: Metric = gauge("process_max_fds", Unit::Count, &[], "File descriptor limit");
-const RESIDENT: Metric = gauge("process_resident_memory_bytes", Unit::Bytes, &[], "Resident memory");
-const VIRTUAL: Metric = gauge("process_virtual_memory_bytes", Unit::Bytes, &[], "Virtual memory");
-const START_TIME: Metric = gauge(
-    "process_start_time_seconds",
-    Unit::Seconds,
-    &[],
-    "Unix time at which the process started",
-);
-const THREADS: Metric = gauge("process_threads", Unit::Count, &[], "Threads");
-const VOTERS: Metric = gauge("guideway_cluster_voters", Unit::Count, &[], "Voting members");
-const VOTERS_REACHABLE: Metric = gauge(
-    "guideway_cluster_voters_reachable",
-    Unit::Count,
-    &[],
-    "Voting members that this node reaches, itself included",
-);
-const NODE_LIVE: Metric = gauge(
-    "guideway_cluster_node_live",
-    Unit::Count,
-    &["node"],
-    "1 if the cluster considers the member live, otherwise 0",
-);
-const ADDRESS_OWNERS: Metric = gauge(
-    "guideway_cluster_address_owners",
-    Unit::Count,
-    &["address", "pool"],
-    "Nodes that announce a floating address of a Layer2, BGP or Hook pool",
-);
-const ADDRESS_HOOK_FAILURES: Metric = gauge(
-    "guideway_cluster_address_hook_failures",
-    Unit::Count,
-    &["address", "pool"],
-    "Consecutive failed hook calls of a floating address's owner",
-);
-const ROUTE_ENDPOINTS: Metric = gauge(
-    "guideway_cluster_route_endpoints",
-    Unit::Count,
-    &["route", "protocol"],
-    "Endpoints of a route that a listener serves",
-);
-const ROUTE_ENDPOINTS_UP: Metric = gauge(
-    "guideway_cluster_route_endpoints_up",
-    Unit::Count,
-    &["route", "protocol"],
-    "Endpoints of a route that take new sessions: not down, draining or on standby",
-);
-const WRITER: Metric = gauge(
-    "guideway_cluster_writer",
-    Unit::Count,
-    &["backend", "endpoint"],
-    "1 for the writer of a Backend with singleWriter; 0 with an empty endpoint while it has none",
-);
-const WRITER_EPOCH: Metric = gauge(
-    "guideway_cluster_writer_epoch",
-    Unit::Count,
-    &["backend"],
-    "The epoch of a Backend with singleWriter, which rises with each new writer",
-);
-const PROBLEM: Metric = gauge(
-    "guideway_cluster_problem",
-    Unit::Count,
-    &["scope", "name", "reason", "state"],
-    "1 for each problem that `guideway stats` shows. scope is route, listener, namespace or cluster, and state is down or degraded",
-);
-const CERTIFICATE_EXPIRES: Metric = gauge(
-    "guideway_cluster_certificate_expires_seconds",
-    Unit::Seconds,
-    &["secret"],
-    "Expiry of a certificate that a listener presents to clients or endpoints, as a Unix timestamp",
-);
-const ACME_RENEWABLE: Metric = gauge(
-    "guideway_cluster_acme_certificate_renewable",
-    Unit::Count,
-    &["certificate", "secret"],
-    "0 while the orders of an ACMECertificate fail or cannot start, otherwise 1",
-);
-const ACME_FAILURES: Metric = gauge(
-    "guideway_cluster_acme_certificate_failures",
-    Unit::Count,
-    &["certificate", "secret"],
-    "Consecutive failed orders of an ACMECertificate",
-);
-const ACME_LIFETIME_LEFT: Metric = gauge(
-    "guideway_cluster_acme_certificate_lifetime_left_ratio",
-    Unit::Count,
-    &["certificate", "secret"],
-    "Share of the lifetime that the certificate of an ACMECertificate has left, from 1 to 0",
-);
-
-/// Every metric of this module.
-pub(super) const ALL: &[Metric] = &[
-    CPU,
-    OPEN_FDS,
-    MAX_FDS,
-    RESIDENT,
-    VIRTUAL,
-    START_TIME,
-    THREADS,
-    VOTERS,
-    VOTERS_REACHABLE,
-    NODE_LIVE,
-    ADDRESS_OWNERS,
-    ADDRESS_HOOK_FAILURES,
-    ROUTE_ENDPOINTS,
-    ROUTE_ENDPOINTS_UP,
-    WRITER,
-    WRITER_EPOCH,
-    PROBLEM,
-    CERTIFICATE_EXPIRES,
-    ACME_RENEWABLE,
-    ACME_FAILURES,
-    ACME_LIFETIME_LEFT,
-];
 
 /// Renders the metrics. Clones share their sources.
 #[derive(Clone, Default)]

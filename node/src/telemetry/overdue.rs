@@ -3,10 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use metrics::Unit;
+guideway_metrics::declare! {
+    /// Every metric of this module.
+    const ALL = [];
 
-const CHECKS: &str = "guideway_node_checks_overdue";
-const LOOKUPS: &str = "guideway_node_lookups_overdue";
+    CHECKS: Gauge("guideway_node_checks_overdue", Count, ["namespace"]) =
+        "Health check probes and agent polls that have waited more than 100 ms for a slot";
+    LOOKUPS: Gauge("guideway_node_lookups_overdue", Count, ["namespace"]) =
+        "DNS lookups of endpoint hostnames that have waited more than 1 s for a slot";
+}
 
 /// The shortest time between two warnings about one kind of work.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -22,11 +27,11 @@ pub(crate) struct Overdue {
 
 impl Overdue {
     pub(crate) fn of_checks() -> Overdue {
-        Overdue::new(CHECKS, "health checks")
+        Overdue::new(CHECKS.name, "health checks")
     }
 
     pub(crate) fn of_lookups() -> Overdue {
-        Overdue::new(LOOKUPS, "DNS lookups")
+        Overdue::new(LOOKUPS.name, "DNS lookups")
     }
 
     fn new(metric: &'static str, work: &'static str) -> Overdue {
@@ -61,14 +66,5 @@ impl Overdue {
 }
 
 pub(super) fn describe() {
-    metrics::describe_gauge!(
-        CHECKS,
-        Unit::Count,
-        "Health check probes and agent polls that have waited more than 100 ms for a slot (labels: namespace)"
-    );
-    metrics::describe_gauge!(
-        LOOKUPS,
-        Unit::Count,
-        "DNS lookups of endpoint hostnames that have waited more than 1 s for a slot (labels: namespace)"
-    );
+    guideway_metrics::describe(ALL);
 }

@@ -25,18 +25,9 @@ pub(crate) fn metrics_page() -> String {
         crate::telemetry::backup_metrics::describe();
         crate::telemetry::metrics::describe();
         crate::telemetry::syslog::describe();
+        guideway_metrics::describe(guideway_dataplane::metrics::ALL);
+        guideway_metrics::describe(crate::telemetry::collector::ALL);
     });
-    for metric in guideway_dataplane::metrics::ALL
-        .iter()
-        .chain(crate::telemetry::collector::ALL)
-    {
-        described.add(
-            metric.name,
-            metric.kind.into(),
-            Some(metric.unit),
-            with_labels(metric.help, metric.labels),
-        );
-    }
     let rows = described.0.into_inner().unwrap_or_else(PoisonError::into_inner);
     let mut rows: Vec<(String, Row)> = rows.into_iter().collect();
     rows.sort_by(|(one, _), (other, _)| component(one).cmp(component(other)));
@@ -65,9 +56,9 @@ struct Row {
 }
 
 impl Described {
-    fn add(&self, name: &str, kind: Kind, unit: Option<Unit>, help: String) {
+    fn add(&self, name: &str, kind: &'static str, unit: Option<Unit>, help: String) {
         let row = Row {
-            kind: kind.0,
+            kind,
             unit: match unit {
                 None | Some(Unit::Count) => "",
                 Some(unit) => unit.as_str(),
@@ -79,31 +70,17 @@ impl Described {
     }
 }
 
-/// The metric type's name in the exposition format.
-struct Kind(&'static str);
-
-impl From<guideway_dataplane::metrics::MetricKind> for Kind {
-    fn from(kind: guideway_dataplane::metrics::MetricKind) -> Kind {
-        use guideway_dataplane::metrics::MetricKind;
-        Kind(match kind {
-            MetricKind::Counter => "counter",
-            MetricKind::Gauge => "gauge",
-            MetricKind::Histogram => "histogram",
-        })
-    }
-}
-
 impl Recorder for Described {
     fn describe_counter(&self, key: KeyName, unit: Option<Unit>, description: SharedString) {
-        self.add(key.as_str(), Kind("counter"), unit, description.into_owned());
+        self.add(key.as_str(), "counter", unit, description.into_owned());
     }
 
     fn describe_gauge(&self, key: KeyName, unit: Option<Unit>, description: SharedString) {
-        self.add(key.as_str(), Kind("gauge"), unit, description.into_owned());
+        self.add(key.as_str(), "gauge", unit, description.into_owned());
     }
 
     fn describe_histogram(&self, key: KeyName, unit: Option<Unit>, description: SharedString) {
-        self.add(key.as_str(), Kind("histogram"), unit, description.into_owned());
+        self.add(key.as_str(), "histogram", unit, description.into_owned());
     }
 
     fn register_counter(&self, _: &Key, _: &Metadata<'_>) -> Counter {
@@ -116,14 +93,6 @@ impl Recorder for Described {
 
     fn register_histogram(&self, _: &Key, _: &Metadata<'_>) -> Histogram {
         Histogram::noop()
-    }
-}
-
-fn with_labels(help: &str, labels: &[&str]) -> String {
-    let help = help.trim_end_matches('.');
-    match labels {
-        [] => help.to_owned(),
-        labels => format!("{help} (labels: {})", labels.join(", ")),
     }
 }
 

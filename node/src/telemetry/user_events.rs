@@ -7,9 +7,6 @@ use guideway_model::user_event::{About, Act, UserEvent, UserEvents};
 use guideway_system::clock::now;
 use metrics::Gauge;
 
-/// The gauge of retained events.
-pub(crate) const GAUGE: &str = "guideway_node_deeds";
-
 /// Recent user actions. Clones share the log.
 #[derive(Clone)]
 pub(crate) struct UserEventLog {
@@ -22,7 +19,7 @@ impl UserEventLog {
     pub(crate) fn new(incarnation: Incarnation) -> UserEventLog {
         UserEventLog {
             events: Arc::new(Mutex::new(UserEvents::new(format!("{:x}", incarnation.0)))),
-            kept: metrics::gauge!(GAUGE),
+            kept: metrics::gauge!(super::metrics::list::USER_EVENTS.name),
         }
     }
 
