@@ -5,6 +5,7 @@ pub(crate) mod backups;
 pub(crate) mod bans;
 pub(crate) mod binds;
 pub(crate) mod change_log;
+pub(crate) mod cleanup;
 pub(crate) mod cluster_limits;
 pub(crate) mod confirmations;
 pub(crate) mod diagnosis;

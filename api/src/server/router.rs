@@ -156,10 +156,20 @@ async fn version(State(server): Shared) -> Response<Body> {
 }
 
 async fn metrics_text(State(server): Shared, uri: Uri) -> Response<Body> {
+    static RENDERING_METRICS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(1);
     let Some(text) = &server.metrics else {
         return no_such_path(uri).await.into_response();
     };
-    ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text()).into_response()
+    // One page at a time bounds the CPU time and memory that scrapes take.
+    let (text, permit) = (Arc::clone(text), RENDERING_METRICS.acquire().await);
+    let page = tokio::task::spawn_blocking(move || {
+        let _held = permit;
+        text()
+    });
+    match page.await {
+        Ok(page) => ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], page).into_response(),
+        Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+    }
 }
 
 /// Streams a backup of the replicated state. Of the built-in roles only `cluster-admin` may take one, because it

@@ -18,6 +18,7 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rustls::AlertDescription;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, JoinHandle};
 
 use super::channel::DialError;
@@ -41,6 +42,8 @@ pub(crate) struct Peers {
     /// `None` during cluster creation, which makes no calls.
     dialer: Option<Dialer>,
     levels: Levels,
+    /// The runtime that drives the connections. Heartbeats share them with callers on other runtimes.
+    runtime: Option<Handle>,
     links: Mutex<BTreeMap<String, Arc<Link>>>,
 }
 
@@ -115,6 +118,7 @@ impl Peers {
             cluster,
             dialer,
             levels: Levels::of_command(guideway_model::State::LEVEL),
+            runtime: Handle::try_current().ok(),
             links: Mutex::default(),
         }
     }
@@ -292,6 +296,7 @@ impl Peers {
                 Arc::new(Link {
                     address: address.to_owned(),
                     dialer: self.dialer.clone(),
+                    runtime: self.runtime.clone().unwrap_or_else(Handle::current),
                     state: tokio::sync::Mutex::default(),
                 })
             })
@@ -323,6 +328,7 @@ async fn read_response(reply: Response<Incoming>, limit: usize) -> Result<Bytes,
 struct Link {
     address: String,
     dialer: Option<Dialer>,
+    runtime: Handle,
     state: tokio::sync::Mutex<LinkState>,
 }
 
@@ -432,7 +438,7 @@ impl Link {
             }
             let dialer = self.dialer.clone();
             let dialer = dialer.ok_or_else(|| Problem::new("no connection attempt yet".to_owned()))?;
-            state.attempt = Some(tokio::spawn(attempt(self.address.clone(), dialer)));
+            state.attempt = Some(self.runtime.spawn(attempt(self.address.clone(), dialer)));
         }
         let Some(attempt) = &mut state.attempt else {
             return Ok(());

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use guideway_plan::NodeId;
 use guideway_plan::diagnosis::{Counts, Subject};
 use guideway_plan::session::SessionRow;
-use guideway_plan::traffic::{ClosedQuery, ClosedSession, Stats, StatsQuery};
+use guideway_plan::traffic::{ClosedQuery, ClosedSession, Key, Stats, StatsQuery};
 use metrics::Counter;
 
 use crate::access_log::config::AccessLogConfig;
@@ -111,6 +112,11 @@ impl Accounting {
     /// The statistics of each key of the query, as of the last flush; `None` for a key without traffic.
     pub fn traffic_stats(&self, query: &StatsQuery) -> Vec<Option<Stats>> {
         self.traffic.stats(query, now())
+    }
+
+    /// Drops the statistics of keys that no longer exist and have had no traffic for `idle`.
+    pub fn retain_statistics(&self, idle: Duration, exists: impl Fn(&Key) -> bool) {
+        self.traffic.retain(idle, exists, now());
     }
 
     /// The recently closed sessions that a query selects, newest first. `node` goes into their IDs.

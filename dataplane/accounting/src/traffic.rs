@@ -15,7 +15,7 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use guideway_plan::NodeId;
 use guideway_plan::meta::UnixMillis;
@@ -104,6 +104,11 @@ impl TrafficRegistry {
         query.keys.iter().map(read).collect()
     }
 
+    /// Evicts the keys that do not `exist` and have had no traffic for `idle`.
+    pub(crate) fn retain(&self, idle: Duration, exists: impl Fn(&Key) -> bool, now: UnixMillis) {
+        lock(&self.table).evict(|key, series| Duration::from_millis(series.idle_ms(now)) >= idle && !exists(key));
+    }
+
     pub(crate) fn closed_sessions(&self, node: NodeId, query: &ClosedQuery) -> Vec<ClosedSession> {
         query.page(self.closed.snapshot(node))
     }
@@ -163,8 +168,13 @@ impl Table {
         self.swept = now;
         let is_full = self.series.len() >= MAX_SERIES_FOR_ENDPOINTS;
         let retention = if is_full { SWEEP_INTERVAL_MS } else { RETENTION_MS };
+        self.evict(|_, series| series.idle_ms(now) >= retention);
+    }
+
+    /// Evicts the keys that `is_over` selects, unless a worker uses them.
+    fn evict(&mut self, is_over: impl Fn(&Key, &Series) -> bool) {
         self.series.retain(|key, series| {
-            let is_kept = Arc::strong_count(series) > 1 || lock(series).idle_ms(now) < retention;
+            let is_kept = Arc::strong_count(series) > 1 || !is_over(key, &lock(series));
             if !is_kept {
                 self.shares.release(namespace_of(key));
             }

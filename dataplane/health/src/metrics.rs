@@ -80,6 +80,8 @@ pub(crate) struct Metrics {
     checked: Gauge,
     down: Gauge,
     series: Mutex<EndpointSeries>,
+    /// The series that are 1.
+    failing: Mutex<Vec<Labels>>,
 }
 
 /// The endpoints that have a series, each with its namespace. After recovery the series remains, with value 0.
@@ -125,6 +127,7 @@ impl Metrics {
             checked: metrics::gauge!(CHECKED.name),
             down: metrics::gauge!(DOWN.name),
             series: Mutex::default(),
+            failing: Mutex::default(),
         }
     }
 
@@ -161,12 +164,15 @@ impl Metrics {
         self.down.set(count(down.len()));
         let mut series = self.series.lock().unwrap_or_else(PoisonError::into_inner);
         let gauge = |(endpoint, check): &Labels| metrics::gauge!(FAILING.name, "endpoint" => endpoint.clone(), "type" => *check);
-        for recovered in series.0.keys().filter(|series| !down.contains_key(series)) {
+        // Only changes are written, or the series of a removed endpoint would come back.
+        let mut failing = self.failing.lock().unwrap_or_else(PoisonError::into_inner);
+        for recovered in failing.iter().filter(|series| !down.contains_key(series)) {
             gauge(recovered).set(0.0);
         }
         series.add(&down, || checked().iter().map(labels).collect());
-        for failing in series.0.keys().filter(|series| down.contains_key(series)) {
-            gauge(failing).set(1.0);
+        *failing = Vec::from_iter(series.0.keys().filter(|series| down.contains_key(series)).cloned());
+        for series in failing.iter() {
+            gauge(series).set(1.0);
         }
     }
 }

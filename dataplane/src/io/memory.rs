@@ -15,6 +15,15 @@ pub fn give_back() {
     }
 }
 
+/// Returns the free pages inside the heap to the system. Otherwise glibc returns only those at its end.
+pub fn trim() {
+    // SAFETY: `malloc_trim` is thread-safe and has no preconditions.
+    #[cfg(target_env = "gnu")]
+    unsafe {
+        libc::malloc_trim(0);
+    }
+}
+
 /// Returns a buffer's pages to the system, discarding its contents.
 pub(crate) fn release(buffer: &mut [u8]) {
     let page = rustix::param::page_size();

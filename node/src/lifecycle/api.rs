@@ -9,6 +9,7 @@ use guideway_api::{AuditLog, Limits, Options, ServerTls, Transport};
 use guideway_config::Config;
 use guideway_consensus::Consensus;
 use tokio::net::TcpListener;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use super::{StartError, Tasks};
@@ -29,7 +30,7 @@ pub(super) fn serve(
     consensus: &Consensus,
     (listener, served): (TcpListener, watch::Sender<BTreeSet<IpAddr>>),
     (cluster, metrics, audit): (ConsensusCluster, Arc<dyn Fn() -> String + Send + Sync>, AuditLog),
-    servers: &mut Tasks,
+    (servers, runtime): (&mut Tasks, &Handle),
 ) -> Result<(), StartError> {
     let (credentials, keyring) = (consensus.credentials(), consensus.credentials().keyring());
     let tls = ServerTls::new(&keyring.bundle_pem(), Arc::clone(&credentials.current().certified))?;
@@ -70,10 +71,12 @@ pub(super) fn serve(
         served,
     };
     if !consensus.is_witness() {
-        servers.running.spawn(addresses.run(servers.stop.subscribe()));
+        servers
+            .running
+            .spawn_on(addresses.run(servers.stop.subscribe()), runtime);
     }
     let mut stop = servers.stop.subscribe();
-    servers.running.spawn(async move {
+    let server = async move {
         let stopped = async move {
             // The channel closes if the node is dropped.
             if stop.wait_for(|stop| *stop).await.is_err() {
@@ -81,6 +84,7 @@ pub(super) fn serve(
             }
         };
         guideway_api::serve(listener, (router, transport, audit), limits, stopped).await;
-    });
+    };
+    servers.running.spawn_on(server, runtime);
     Ok(())
 }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use guideway_config::{Config, Effective};
 use guideway_model::Incarnation;
 use tokio::net::TcpListener;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -22,6 +23,7 @@ use super::{Node, StartError, Tasks, api};
 use crate::lifecycle::api_backend::ConsensusCluster;
 use crate::parts::Parts;
 use crate::rpc::Phase;
+use crate::system::{keepalive, request_runtime};
 
 /// The inputs of every phase, and the tasks and sockets that the phases have created so far.
 struct Startup<'a> {
@@ -29,6 +31,8 @@ struct Startup<'a> {
     parts: Arc<dyn Parts>,
     incarnation: Incarnation,
     sockets: Vec<(&'static str, OwnedFd)>,
+    /// The runtime of the API and the metrics server.
+    requests: Handle,
     servers: Tasks,
     workers: Tasks,
     /// Whether the metrics and peer listeners accept connections. False until an upgrade commits.
@@ -58,7 +62,7 @@ impl Node {
         let old_metrics = inherit(METRICS_SOCKET, config.metrics_listen);
         let old_api = inherit(API_SOCKET, config.api_listen);
         let old_peer = inherit(PEER_SOCKET, config.peer_listen);
-        let mut startup = Startup::new(config, parts, predecessor.as_deref());
+        let mut startup = Startup::new(config, parts, predecessor.as_deref())?;
 
         let telemetry = telemetry::start(&mut startup, effective, old_metrics).await?;
         let member = consensus::start(&mut startup, &telemetry, old_peer, predecessor.as_deref()).await?;
@@ -66,6 +70,7 @@ impl Node {
             Some(listener) => TcpListener::from_std(listener).map_err(StartError::Socket)?,
             None => api::bind(config).await?,
         };
+        keepalive::enable(&api_listener).map_err(StartError::Socket)?;
         startup.keep_for_upgrade(API_SOCKET, &api_listener)?;
         let (planes, import) = data_path::start(&startup, &telemetry, &member, predecessor.as_deref_mut())?;
         let traffic = traffic::start(&mut startup, &telemetry, &member, &planes, predecessor.zip(import)).await?;
@@ -83,7 +88,7 @@ impl Node {
             &member.consensus,
             (api_listener, traffic.api_addresses),
             (cluster, telemetry.render, member.replica.audit),
-            &mut startup.servers,
+            (&mut startup.servers, &startup.requests),
         )?;
 
         Ok(Node {
@@ -106,17 +111,22 @@ impl Node {
 }
 
 impl<'a> Startup<'a> {
-    fn new(config: &'a Config, parts: Arc<dyn Parts>, predecessor: Option<&Predecessor<'_>>) -> Startup<'a> {
-        Startup {
+    fn new(
+        config: &'a Config,
+        parts: Arc<dyn Parts>,
+        predecessor: Option<&Predecessor<'_>>,
+    ) -> Result<Startup<'a>, StartError> {
+        Ok(Startup {
             config,
             parts,
             incarnation: predecessor.map_or_else(incarnation, Predecessor::incarnation),
             sockets: Vec::new(),
+            requests: request_runtime::handle().map_err(StartError::Socket)?,
             servers: Tasks::new(),
             workers: Tasks::new(),
             serving: watch::Sender::new(predecessor.is_none()),
             phase: watch::Sender::new(Phase::Telemetry),
-        }
+        })
     }
 
     /// Duplicates a listening socket, so that a later upgrade can hand it over.

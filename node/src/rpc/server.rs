@@ -151,7 +151,9 @@ impl RpcServer {
 
     async fn diagnostics(&self) -> Bytes {
         let audit = self.phase.borrow().replica().map(|replica| replica.audit.clone());
-        encode(&RpcResponse::Diagnostics(self.diagnostics.collect(audit).await))
+        let response = RpcResponse::Diagnostics(self.diagnostics.collect(audit).await);
+        let encoded = tokio::task::spawn_blocking(move || encode(&response));
+        encoded.await.unwrap_or_default()
     }
 
     async fn rollout(&self, query: &RolloutQuery) -> Option<Bytes> {

@@ -5,27 +5,24 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use axum::Router;
+use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use axum::routing::get;
-use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
+use metrics_exporter_prometheus::{BuildError, PrometheusHandle};
 use tokio::net::TcpListener;
-use tokio::sync::watch;
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 use crate::telemetry::metrics::NodeMetrics;
+use crate::telemetry::recorder::RecorderHandle;
 
 /// How often histogram samples are folded.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Bounds of every `_seconds` histogram: a tenth of a millisecond to a minute.
-const SECONDS_BUCKETS: &[f64] = &[
-    0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0,
-];
 
 /// Text exposition format of Prometheus.
 const CONTENT: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -46,18 +43,6 @@ pub enum ExporterError {
     },
 }
 
-/// The process's recorder, installed at the first call; nodes of one process share it.
-pub(crate) fn recorder() -> Result<PrometheusHandle, ExporterError> {
-    static RECORDER: OnceLock<PrometheusHandle> = OnceLock::new();
-    if let Some(handle) = RECORDER.get() {
-        return Ok(handle.clone());
-    }
-    let handle = PrometheusBuilder::new()
-        .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), SECONDS_BUCKETS)?
-        .install_recorder()?;
-    Ok(RECORDER.get_or_init(|| handle).clone())
-}
-
 /// Binds `metrics.listen`.
 pub(crate) async fn bind(address: SocketAddr) -> Result<TcpListener, ExporterError> {
     let bound = TcpListener::bind(address).await;
@@ -66,15 +51,15 @@ pub(crate) async fn bind(address: SocketAddr) -> Result<TcpListener, ExporterErr
 
 /// Serves `/metrics` in `tasks`, from when `serving` becomes true until `stop` does.
 pub(crate) fn start(
-    tasks: &mut JoinSet<()>,
+    (tasks, runtime): (&mut JoinSet<()>, &Handle),
     (listener, mut serving): (TcpListener, watch::Receiver<bool>),
-    handle: PrometheusHandle,
+    handle: RecorderHandle,
     metrics: NodeMetrics,
     stop: watch::Receiver<bool>,
 ) {
-    tasks.spawn(maintain(handle.clone(), stop.clone()));
+    tasks.spawn_on(maintain(handle.exporter.clone(), stop.clone()), runtime);
     let router = Router::new().route("/metrics", get(move || scrape(handle.clone(), metrics.clone())));
-    tasks.spawn(async move {
+    let serve = async move {
         if serving.wait_for(|serving| *serving).await.is_err() {
             return;
         }
@@ -82,17 +67,27 @@ pub(crate) fn start(
         if let Err(error) = server.await {
             tracing::error!(%error, "metrics server failed");
         }
-    });
+    };
+    tasks.spawn_on(serve, runtime);
 }
 
-async fn scrape(handle: PrometheusHandle, metrics: NodeMetrics) -> impl IntoResponse {
-    ([(CONTENT_TYPE, CONTENT)], render(&handle, &metrics))
+/// Renders one page at a time, which bounds the CPU time and memory that scrapes take.
+async fn scrape(handle: RecorderHandle, metrics: NodeMetrics) -> Result<impl IntoResponse, StatusCode> {
+    static RENDERING: Semaphore = Semaphore::const_new(1);
+    let permit = RENDERING.acquire().await;
+    let page = tokio::task::spawn_blocking(move || {
+        let _held = permit;
+        render(&handle, &metrics)
+    });
+    let page = page.await.map_err(|_| StatusCode::INTERNAL_SERVER_ERROR)?;
+    Ok(([(CONTENT_TYPE, CONTENT)], page))
 }
 
 /// Renders all metrics in the text exposition format.
-pub(crate) fn render(handle: &PrometheusHandle, metrics: &NodeMetrics) -> String {
+pub(crate) fn render(handle: &RecorderHandle, metrics: &NodeMetrics) -> String {
     let process = metrics.refresh();
-    let mut text = handle.render();
+    let mut text = handle.exporter.render();
+    handle.objects.render(&mut text);
     text.push_str(&metrics.collector.render(process));
     text
 }

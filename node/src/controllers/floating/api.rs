@@ -15,6 +15,8 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use crate::system::keepalive;
+
 /// How often a failed bind or certificate is tried again.
 const RETRY: Duration = Duration::from_secs(2);
 
@@ -99,6 +101,7 @@ fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     socket.set_reuse_port(true)?;
     // IP_FREEBIND applies to IPv6 sockets too.
     socket.set_freebind_v4(true)?;
+    keepalive::enable(&socket)?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
     TcpListener::from_std(socket.into())

@@ -20,7 +20,7 @@ use crate::controllers::own_sockets::OwnSockets;
 use crate::controllers::pins::PinTask;
 use crate::controllers::resolver::ResolverTask;
 use crate::controllers::{
-    acme, bans, change_log, cluster_limits, confirmations, flow_replication, forwarding, leases, move_reports,
+    acme, bans, change_log, cleanup, cluster_limits, confirmations, flow_replication, forwarding, leases, move_reports,
     port_probes,
 };
 use crate::rpc::{Phase, RpcClient};
@@ -45,6 +45,12 @@ pub(super) fn start(
         .map_or_else(AuditLog::off, |replica| replica.audit.clone());
     workers.spawn(confirmations::run(consensus.clone(), audit));
     workers.spawn(change_log::run(consensus.watch(), telemetry.readiness.clone()));
+    workers.spawn(cleanup::run(
+        consensus.clone(),
+        member.plan.clone(),
+        telemetry.object_series.clone(),
+        &planes.data_plane,
+    ));
     let pinning = PinTask {
         consensus: consensus.clone(),
         holder: Holder {

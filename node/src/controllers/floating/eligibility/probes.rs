@@ -35,7 +35,8 @@ impl Probes {
         let pings = self.pinger.as_ref().map(Pinger::groups);
         let filtered = (targets.iter()).filter(|target| pings.is_none_or(|pings| pings.is_filtered(&hosts(target))));
         let (groups, skipped_syns) = bounded(filtered.map(|target| (target.address, target.endpoints.clone())));
-        metrics::gauge!(crate::telemetry::metrics::list::REACHABILITY_GROUPS_SKIPPED.name).set(skipped.max(skipped_syns) as f64);
+        metrics::gauge!(crate::telemetry::metrics::list::REACHABILITY_GROUPS_SKIPPED.name)
+            .set(skipped.max(skipped_syns) as f64);
         let results = data_path.block_on_forwarder(|forwarder| forwarder.probe_results());
         self.results = results.await.unwrap_or_default();
         let next = self.syn_groups.round(groups, self.results.answered.as_ref());
