@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.."
 source scripts/lab.sh
 source scripts/steps.sh
 
-all_steps=(long store readers simulation turmoil clusters scenarios power-cuts writers hosts hosts-bgp packages ansible arm64 pins load dashboard install)
+all_steps=(long store readers simulation turmoil clusters year scenarios power-cuts writers hosts hosts-bgp packages ansible arm64 pins load dashboard install)
 
 # Among them are openraft's invariants, and the standard library's checks of unsafe code. With false, the build of `make test` is used.
 export CARGO_PROFILE_TEST_DEBUG_ASSERTIONS=${CARGO_PROFILE_TEST_DEBUG_ASSERTIONS:-true}
@@ -48,6 +48,11 @@ soak_turmoil() {
 soak_clusters() {
   long_form 'binary(=promises) & test(/bad_input::|flood::|sessions_stay::|node_loss::|renewals::|drains_and_health|in_place_upgrade::ten_upgrades|chaos::/)' \
     --test-threads 1
+}
+
+# A year of changes, after which a node is as small as a new one, and large requests beside Raft. The figures are printed.
+soak_year() {
+  long_form 'binary(=promises) & test(/^year::/)' --no-capture
 }
 
 # long_scenarios REGEX

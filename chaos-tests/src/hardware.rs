@@ -1,4 +1,4 @@
-//! Disk and clock fault injection: power cuts, slow syncs and wall clock jumps.
+//! Disk and clock fault injection: power cuts, slow syncs, failed writes and wall clock jumps.
 //!
 //! A preloaded library (`hardware/preload.c`) intercepts the node's libc calls. `kill -9` leaves written data in the
 //! page cache, so the library journals writes and syncs, and [`Hardware::cut_power`] reconstructs the disk from that.
@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use journal::Files;
 pub use journal::Kept;
+use rustix::io::Errno;
 
 use crate::program;
 use crate::tmpfs::Tmpfs;
@@ -30,7 +31,21 @@ const SYNC_DELAY: u64 = 8;
 const SYNCS_OFF: u64 = 12;
 const MOVED_TIMES: u64 = 16;
 const IN_A_CALL: u64 = 24;
-const SWITCHES: u64 = 32;
+const CHANGES: u64 = 32;
+const FIRST_FAILURE: u64 = 40;
+const ERROR: u64 = 48;
+const SWITCHES: u64 = 56;
+
+/// What happens to a change of the data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteFault {
+    /// It and all later ones fail with `ENOSPC`, if they need space.
+    NoSpace,
+    /// It and all later ones fail with `EROFS`.
+    ReadOnly,
+    /// The process is killed instead.
+    Kill,
+}
 
 /// One node's disk and clock fault injector.
 #[derive(Debug)]
@@ -147,6 +162,36 @@ impl Hardware {
                 std::fs::remove_file(path).expect("the test owns the file");
             }
         }
+    }
+
+    /// Injects a fault into the `number`th change of the data directory from now on, counted from 1.
+    pub fn fail_change(&self, number: u64, fault: WriteFault) {
+        let error = match fault {
+            WriteFault::NoSpace => Errno::NOSPC.raw_os_error(),
+            WriteFault::ReadOnly => Errno::ROFS.raw_os_error(),
+            WriteFault::Kill => 0,
+        };
+        self.switch(ERROR, &error.to_ne_bytes());
+        self.switch(FIRST_FAILURE, &(self.count(CHANGES) + number).to_ne_bytes());
+    }
+
+    /// Whether the fault of [`Hardware::fail_change`] has been reached.
+    pub fn has_failed(&self) -> bool {
+        self.count(CHANGES) >= self.count(FIRST_FAILURE)
+    }
+
+    /// Undoes [`Hardware::fail_change`].
+    pub fn repair(&self) {
+        self.switch(FIRST_FAILURE, &0_u64.to_ne_bytes());
+    }
+
+    /// Remounts the file system `ro` or `rw`. No file may be open for writing.
+    pub fn remount(&self, options: &str) {
+        program::must(
+            program::command("mount")
+                .args(["-o", &format!("remount,{options}")])
+                .arg(&self.data),
+        );
     }
 
     /// Delays every sync.

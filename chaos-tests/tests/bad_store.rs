@@ -42,6 +42,8 @@ fn a_damaged_store_is_refused_and_named() {
         folder.display()
     );
 
+    assert!(said.contains("aside"), "the data is to be kept: {said}");
+
     cluster.api(other).apply(&manifest::service("after", 80));
     let names = names(&cluster.api(leader), "");
     assert!(

@@ -18,11 +18,18 @@ fn a_failed_join_names_the_clock_or_the_firewall() {
     let second = Member::prepare(folder.path(), "second", addresses.endpoint(22));
 
     let mut hardware = Hardware::make(&folder.path().join("hardware"), &folder.path().join("disk"));
-    for (offset_s, skew) in [(-2 * 3600, "clock is behind"), (5 * 365 * 24 * 3600, "clock is ahead")] {
+    for (offset_s, skew) in [
+        (-2 * 3600, "behind"),
+        (20 * 60, "ahead"),
+        (5 * 365 * 24 * 3600, "ahead"),
+    ] {
         hardware.move_clock(offset_s);
         let failure =
             program::run(second.command(&["join", "--token", &token]).envs(hardware.begin())).expect_err(skew);
-        assert!(failure.contains(skew) && failure.contains("NTP"), "{failure}");
+        assert!(
+            failure.contains("clock is") && failure.contains(skew) && failure.contains("NTP"),
+            "{failure}"
+        );
         assert!(
             !failure.contains("peer.listen") && !failure.contains("UnixTime"),
             "{failure}"

@@ -1,5 +1,5 @@
-/* An LD_PRELOAD library that journals the writes and syncs in one directory, delays or skips syncs, and shifts the
- * wall clock. hardware.rs sets the switches, and hardware/journal.rs interprets the journal.
+/* An LD_PRELOAD library that journals the writes and syncs in one directory, delays or skips syncs, fails writes, and
+ * shifts the wall clock. hardware.rs sets the switches, and hardware/journal.rs interprets the journal.
  *
  * One lock covers a file operation and its record, so that the journal has the real order. */
 #define _GNU_SOURCE
@@ -8,6 +8,7 @@
 #include <fcntl.h>
 #include <limits.h>
 #include <pthread.h>
+#include <signal.h>
 #include <stdarg.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -28,6 +29,11 @@ struct switches {
     uint64_t moved_times;
     /* Output: 1 from the start of a file operation until its record is complete. */
     volatile uint64_t in_a_call;
+    /* Output: the operations that have changed the directory, or tried to. */
+    uint64_t changes;
+    /* Unless 0, the change with this number and all later ones fail with `error`. Without an error, the process is killed there. */
+    uint64_t first_failure;
+    uint32_t error;
 };
 
 enum kind { CREATED = 1, WRITTEN, RESIZED, SYNCED, RENAMED, REMOVED };
@@ -100,6 +106,16 @@ static int is_inside(const char *path) {
     return folder && strncmp(path, folder, folder_length) == 0 && (path[folder_length] == '/' || !path[folder_length]);
 }
 
+/* Counts a change, and sets errno if it is to fail. A full disk refuses only changes that need space. */
+static int fails(int needs_space) {
+    uint64_t number = __atomic_add_fetch(&switches->changes, 1, __ATOMIC_RELAXED), first = switches->first_failure;
+    if (!first || number < first) return 0;
+    if (!switches->error && number == first) kill(getpid(), SIGKILL);
+    if (!switches->error || (switches->error == ENOSPC && !needs_space)) return 0;
+    errno = (int)switches->error;
+    return 1;
+}
+
 /* Finds the path of a descriptor that may be in the directory. */
 static int find(int file, char path[PATH_MAX]) {
     if (file < 0 || file >= DESCRIPTORS || !seen[file]) return 0;
@@ -131,6 +147,7 @@ __attribute__((constructor)) static void begin(void) {
 
 static int opened(const char *path, int flags, mode_t mode) {
     if (!is_inside(path)) return real_open(path, flags, mode);
+    if ((flags & O_ACCMODE) != O_RDONLY && fails(access(path, F_OK) != 0)) return -1;
     enter();
     int is_new = (flags & O_CREAT) && access(path, F_OK) != 0;
     int file = real_open(path, flags, mode);
@@ -158,6 +175,7 @@ ssize_t write(int file, const void *bytes, size_t length) {
     REAL(write);
     char path[PATH_MAX];
     if (!find(file, path)) return real(file, bytes, length);
+    if (fails(1)) return -1;
     enter();
     ssize_t written = real(file, bytes, length);
     int error = errno;
@@ -172,6 +190,7 @@ ssize_t write(int file, const void *bytes, size_t length) {
         REAL(name); \
         char path[PATH_MAX]; \
         if (!find(file, path)) return real(file, bytes, length, offset); \
+        if (fails(1)) return -1; \
         enter(); \
         ssize_t written = real(file, bytes, length, offset); \
         int error = errno; \
@@ -188,6 +207,7 @@ WRITES_AT(pwrite64)
         REAL(name); \
         char path[PATH_MAX]; \
         if (!find(file, path)) return real(file, length); \
+        if (fails(0)) return -1; \
         enter(); \
         int failed = real(file, length); \
         int error = errno; \
@@ -225,6 +245,7 @@ SYNCS(fdatasync)
 int rename(const char *from, const char *to) {
     REAL(rename);
     if (!is_inside(to)) return real(from, to);
+    if (fails(0)) return -1;
     enter();
     int failed = real(from, to);
     int error = errno;
@@ -237,6 +258,7 @@ int rename(const char *from, const char *to) {
 int unlink(const char *path) {
     REAL(unlink);
     if (!is_inside(path)) return real(path);
+    if (fails(0)) return -1;
     enter();
     int failed = real(path);
     int error = errno;
