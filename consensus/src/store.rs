@@ -6,6 +6,8 @@
 //! ```
 //! One thread per store writes the log (`writer`); a snapshot is written by the task that builds or receives it. After
 //! a failed write or sync, every operation fails until the store is reopened and checked.
+//!
+//! sled returns neither disk space nor memory, so the database is rewritten from time to time (`database::compaction`).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
