@@ -279,11 +279,11 @@ impl Cluster {
 
     /// `kill -9`, and waits until the process is gone and its sockets with it.
     pub fn kill(&mut self, index: usize) {
-        self.last_kill = Some(SystemTime::now());
         let process = &mut self.processes[index];
         if process.exited().is_none() {
             process.end(Signal::KILL);
         }
+        self.last_kill = Some(SystemTime::now());
     }
 
     pub(crate) fn last_kill(&self) -> Option<SystemTime> {

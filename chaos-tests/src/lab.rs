@@ -369,9 +369,6 @@ impl Lab {
 
     /// Ends the process of a node with this signal, and waits until it is gone.
     pub fn end(&mut self, node: u8, signal: Signal) {
-        if signal == Signal::KILL {
-            self.last_kill = Some(std::time::SystemTime::now());
-        }
         if let Some(pid) = self.upgraded.remove(&node) {
             process::signal(pid, signal);
             // The directory of a zombie's threads empties when the last has closed the files.
@@ -385,6 +382,10 @@ impl Lab {
             && process.exited().is_none()
         {
             process.end(signal);
+        }
+        // Only now: the BPF program opens flows until the dying process has closed its files.
+        if signal == Signal::KILL {
+            self.last_kill = Some(std::time::SystemTime::now());
         }
     }
 

@@ -12,7 +12,7 @@ use crate::abi::{FROM_CLIENT, FROM_ENDPOINT, Flow, flag, mode};
 use crate::engine::peers::is_open;
 use crate::engine::{Inputs, Program, now, number};
 use crate::lifetime::SECOND;
-use crate::session::Reason;
+use crate::session::{Event, Reason};
 
 /// The silence before a probe, and the time for its answer.
 const INTERVAL: i64 = SECOND;
@@ -46,6 +46,12 @@ struct Orphan {
 }
 
 impl Orphan {
+    /// Whether a client that has reset a probe had answered an earlier one, and so had closed first.
+    fn was_in_time_wait(&self, flow: &Flow) -> bool {
+        let has_answered = flow.packets[FROM_CLIENT] > self.packets[FROM_CLIENT] + 1;
+        self.probes > 1 && (has_answered || flow.has(flag::FIN[FROM_CLIENT]))
+    }
+
     /// Whether the flow has carried no more than the answers to the probes.
     fn is_silent(&self, flow: &Flow) -> bool {
         let mut counts = self.packets.iter().zip(flow.packets);
@@ -127,9 +133,18 @@ impl Orphans {
             .filter(|orphan| orphan.probes > 0 && now() < orphan.probed + 2 * INTERVAL && orphan.is_silent(flow))
     }
 
-    /// Whether the session had ended on a node that is only cut off from this one.
-    pub(super) fn is_logged_elsewhere(&self, slot: u32, flow: &Flow) -> bool {
-        (self.probed_and_silent(slot, flow)).is_some_and(|orphan| orphan.is_carrier_alive)
+    /// A session that had ended on a node that is only cut off from this one has been logged there.
+    pub(super) fn last_event(&self, slot: u32, flow: &Flow, reason: Reason) -> Event {
+        match self.probed_and_silent(slot, flow) {
+            Some(orphan) if orphan.is_carrier_alive => Event::Released,
+            Some(_) | None => Event::Closed(reason),
+        }
+    }
+
+    /// 1 if the answer to a probe has counted the client's FIN, which only the lost node saw, as a byte.
+    pub(super) fn fin_bytes(&self, slot: u32, flow: &Flow, reason: Reason) -> u64 {
+        let is_unseen = reason == Reason::ClientFin && !flow.has(flag::FIN[FROM_CLIENT]);
+        u64::from(is_unseen && self.probed_and_silent(slot, flow).is_some())
     }
 
     /// The duration of a flow that only a probe has ended.
@@ -143,10 +158,7 @@ impl Orphans {
         let orphan = self.probed_and_silent(slot, flow);
         match reason {
             Reason::BackendRst if orphan.is_some() => Reason::ClientFin,
-            // The client has answered the first probe from TIME-WAIT.
-            Reason::ClientRst if flow.has(flag::FIN[FROM_CLIENT]) && orphan.is_some_and(|orphan| orphan.probes > 1) => {
-                Reason::ClientFin
-            }
+            Reason::ClientRst if orphan.is_some_and(|orphan| orphan.was_in_time_wait(flow)) => Reason::ClientFin,
             Reason::ClientRst if orphan.is_some() && !flow.has(flag::HALF_OPEN) => Reason::BackendFin,
             _ => reason,
         }

@@ -523,19 +523,17 @@ impl FlowTable {
         if has_failed {
             self.report(slot, flow, service, Event::Opened);
         }
-        let reason = self
-            .orphans
-            .close_reason(slot, flow, program.close_reason(slot, flow, reason));
+        let reason = program.close_reason(slot, flow, reason);
+        let reason = self.orphans.close_reason(slot, flow, reason);
         let duration = self.orphans.duration(slot, flow).or(lifetime::duration(flow, reason));
-        let end = match self.orphans.is_logged_elsewhere(slot, flow) {
-            true => Event::Released,
-            false => Event::Closed(reason),
-        };
+        let fin_bytes = self.orphans.fin_bytes(slot, flow, reason);
+        let end = self.orphans.last_event(slot, flow, reason);
         if (self.set_open(slot, false) || has_failed)
             && let Some(report) = self.report(slot, flow, service, end)
         {
             report.performance = program.performance(slot, flow);
             report.row.age = duration.unwrap_or(report.row.age);
+            report.row.bytes[FROM_CLIENT] -= fin_bytes.min(report.row.bytes[FROM_CLIENT]);
         }
     }
 }
