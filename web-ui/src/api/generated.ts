@@ -4290,9 +4290,9 @@ export interface components {
                 oldProcessSessions?: number;
                 /** @description Source addresses of the node's connections to endpoints; absent if the node did not respond in time. */
                 sourceAddresses?: string[];
-                /** @description Faults of the node's host that impair kernel forwarding or second chances; absent if none is known. */
+                /** @description Faults of the node's disk or clock, and those of its host that impair kernel forwarding or second chances; absent if none is known. */
                 hostProblems?: {
-                    /** @description The cause, such as ProgramNotLoaded or LargeReceiveOffload. */
+                    /** @description The cause, such as StoreFailed, DiskFull, ClockSkew or ProgramNotLoaded. */
                     reason?: string;
                     /** @description Its effect and the remedy. */
                     message?: string;
