@@ -36,7 +36,7 @@ const FIRST_FAILURE: u64 = 40;
 const ERROR: u64 = 48;
 const SWITCHES: u64 = 56;
 
-/// What happens to a change of the data directory.
+/// A fault that is injected into a write to the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteFault {
     /// It and all later ones fail with `ENOSPC`, if they need space.

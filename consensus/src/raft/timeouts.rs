@@ -65,7 +65,7 @@ pub(crate) struct PeerLatency {
 }
 
 impl PeerLatency {
-    /// What its clock shows now.
+    /// The estimate of the peer's current time.
     pub(crate) fn time(&self) -> Option<UnixMillis> {
         Some(after(
             self.pong.time?,

@@ -24,7 +24,7 @@ struct Memory {
     doubted_since: Option<Instant>,
 }
 
-/// What the clocks show at one moment.
+/// Simultaneous samples of the members' clocks.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Samples<'a> {
     pub(crate) own: UnixMillis,
