@@ -310,13 +310,11 @@ fn rejected_datagrams_are_counted() {
 #[test]
 fn unreachable_endpoint_is_recorded() {
     for driver in DRIVERS {
-        // A loopback source address cannot reach other hosts.
-        let away: SocketAddr = "[2001:db8::1]:9".parse().expect("address");
+        // The kernel refuses to connect a socket to a broadcast address.
+        let away: SocketAddr = "127.255.255.255:9".parse().expect("address");
         let watched = Watched::with(driver, &[plans::endpoint(away)], &UdpSettings::default());
         let client = client();
-        // A host with a route to that address opens a flow that gets no reply.
         assert!(!answers(&client, watched.udp_port.address()));
-        if watched.bed.plane.stats().flows == 0 {
             watched.expect_metrics(
                 true,
                 Some(away),
@@ -330,7 +328,6 @@ fn unreachable_endpoint_is_recorded() {
                 ],
             );
             watched.expect_close(&client, None, &[("reason", json!("connect_failed"))]);
-        }
     }
 }
 

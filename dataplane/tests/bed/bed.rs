@@ -192,7 +192,21 @@ pub(crate) fn eventually<T, E: std::fmt::Display>(what: &str, mut look: impl FnM
             Ok(found) => return found,
             Err(last_error) => assert!(Instant::now() < deadline, "timed out waiting for {what}: {last_error}"),
         }
-        std::thread::yield_now();
+        #[expect(clippy::disallowed_methods, reason = "a busy loop would starve the other tests")]
+        std::thread::park_timeout(Duration::from_millis(1));
+    }
+}
+
+/// Binds until it gets a port that no TCP or UDP listener of this process has had, because ports identify each test's metrics.
+fn with_unused_port<T>(bind: impl Fn() -> T, port: impl Fn(&T) -> u16) -> T {
+    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+    let mut used = Vec::new();
+    loop {
+        let socket = bind();
+        if GIVEN.lock().expect("ports").insert(port(&socket)) {
+            return socket;
+        }
+        used.push(socket);
     }
 }
 
@@ -204,17 +218,8 @@ pub(crate) struct Port {
 }
 
 impl Port {
-    /// Never reuses a port within the process, because ports identify each test's metrics.
     pub(crate) fn reserve() -> Port {
-        static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-        let mut used = Vec::new();
-        loop {
-            let port = Port::any();
-            if GIVEN.lock().expect("ports").insert(port.port) {
-                return port;
-            }
-            used.push(port);
-        }
+        with_unused_port(Port::any, Port::number)
     }
 
     fn any() -> Port {

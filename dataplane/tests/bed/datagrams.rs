@@ -10,7 +10,8 @@ use std::time::Duration;
 use guideway_plan::node::{BindAddress, Protocol, SocketKey};
 use guideway_plan::plan::{BackendSettings, ClientSettings, Entry, Listener, ListenerService, UdpSettings, Upstream};
 
-use super::{Config, TIMEOUT, TestBed, plans};
+use super::recorder::recorded;
+use super::{Config, TIMEOUT, TestBed, eventually, plans, with_unused_port};
 
 /// A UDP port, reserved by binding it on another loopback address.
 pub(crate) struct UdpPort {
@@ -20,7 +21,7 @@ pub(crate) struct UdpPort {
 
 impl UdpPort {
     pub(crate) fn reserve() -> UdpPort {
-        let holder = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("holder");
+        let holder = bind_unused(Ipv4Addr::LOCALHOST.into());
         UdpPort {
             port: holder.local_addr().expect("address").port(),
             _holder: holder,
@@ -43,8 +44,14 @@ impl UdpPort {
 
 /// A port that was free a moment ago, for listeners on every address; the data plane tries again until it has it.
 pub(crate) fn free_port(address: IpAddr) -> u16 {
-    let socket = UdpSocket::bind((address, 0)).expect("bind");
-    socket.local_addr().expect("address").port()
+    bind_unused(address).local_addr().expect("address").port()
+}
+
+fn bind_unused(address: IpAddr) -> UdpSocket {
+    with_unused_port(
+        || UdpSocket::bind((address, 0)).expect("bind"),
+        |socket| socket.local_addr().expect("address").port(),
+    )
 }
 
 pub(crate) fn exactly(address: SocketAddr) -> SocketKey {
@@ -125,6 +132,21 @@ pub(crate) fn answers(client: &UdpSocket, to: SocketAddr) -> bool {
     let answered = client.recv_from(&mut [0; 2000]).is_ok();
     client.set_read_timeout(Some(TIMEOUT)).expect("timeout");
     answered
+}
+
+/// Sends a datagram, and waits until the listener has counted it as dropped. After [`answers`] alone, a worker that runs late could
+/// handle it together with the test's next step. The recorder must be installed before the listener starts.
+pub(crate) fn send_dropped(client: &UdpSocket, to: &UdpPort) {
+    let dropped = || -> f64 {
+        let values = recorded().values(&format!("listener=port-{},", to.port())).into_iter();
+        let drops = values.filter(|(name, _)| name.starts_with("datagrams_dropped_total"));
+        drops.map(|(_, count)| count).sum()
+    };
+    let before = dropped();
+    assert!(!answers(client, to.address()));
+    eventually("the drop to be counted", || {
+        (dropped() > before).then_some(()).ok_or(before)
+    });
 }
 
 /// Receives until it is dropped.

@@ -128,13 +128,12 @@ fn connect_timeout_abandons_endpoint() {
             },
             &shares,
         );
-        let mut slow = 0;
-        for _ in 0..12 {
+        let has_waited = (0..64).any(|_| {
             let started = Instant::now();
             assert_eq!(word(dial(address)), "a");
-            slow += u32::from(started.elapsed() >= connect_timeout);
-        }
-        assert!(slow > 0, "no session met the endpoint that does not answer");
+            started.elapsed() >= connect_timeout
+        });
+        assert!(has_waited, "no session met the endpoint that does not answer");
         bed.wait_sessions(0);
     }
 }

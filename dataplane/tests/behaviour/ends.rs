@@ -186,12 +186,12 @@ fn idle_timeout_spares_active_sessions() {
             ..config(driver)
         };
         let (bed, address) = TestBed::with_pool(config, &[endpoint.share()]);
+        let started = std::time::Instant::now();
         let mut busy = dial(address);
         let idle = dial(address);
         bed.wait_sessions(2);
         idle.set_read_timeout(Some(Duration::from_millis(20))).expect("timeout");
         let mut probe = [0];
-        let started = std::time::Instant::now();
         loop {
             busy.write_all(b"x").expect("busy session lives");
             read_exactly(&busy, 1);

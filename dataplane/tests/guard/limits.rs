@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use guideway_plan::plan::{ClientPrefix, ClientSettings, GuardSettings, Refusal, UdpSettings};
 
 use super::clients::{EchoOutcome, at_once, dial_from, expect_closed, listener, settings, source, try_echo};
-use crate::bed::datagrams::{Server, UdpPort, answers, client_on, listener as udp_listener, mirror};
+use crate::bed::datagrams::{Server, UdpPort, answers, client_on, listener as udp_listener, mirror, send_dropped};
 use crate::bed::endpoint::Endpoint;
 use crate::bed::recorder::recorded;
 use crate::bed::{DRIVERS, Port, TestBed, config, eventually, plans};
@@ -214,6 +214,7 @@ fn new_flows_are_rate_limited() {
 
 #[test]
 fn flow_counts_survive_prefix_change() {
+    recorded();
     let limited = |v4| ClientSettings {
         max_flows_per_client: Some(1),
         ..settings(GuardSettings {
@@ -238,7 +239,7 @@ fn flow_counts_survive_prefix_change() {
         // 127.0.5.2 and 127.0.5.3 are one client.
         let [lower, upper] = [2, 3].map(|fourth| client_on(source(5, fourth).into()));
         mirror(&upper, udp_port.address());
-        assert!(!answers(&lower, udp_port.address()));
+        send_dropped(&lower, &udp_port);
         // The flow closes while the two addresses count as separate clients.
         change(2, &limited(32), Some(1));
         mirror(&upper, udp_port.address());

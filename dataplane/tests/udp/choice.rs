@@ -8,7 +8,8 @@ use guideway_plan::flow::FlowKey;
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::{BackendSettings, Entry, UdpSettings};
 
-use crate::bed::datagrams::{ClosedPort, Server, UdpPort, answers, ask, bed, client, mirror};
+use crate::bed::datagrams::{ClosedPort, Server, UdpPort, answers, ask, bed, client, mirror, send_dropped};
+use crate::bed::recorder::recorded;
 use crate::bed::{DRIVERS, config, plans};
 
 #[test]
@@ -98,6 +99,7 @@ fn refused_first_datagrams_are_retried() {
 
 #[test]
 fn answered_flow_moves_after_three_errors() {
+    recorded();
     for driver in DRIVERS {
         let first = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("bind");
         let live = Server::reflecting();
@@ -112,8 +114,7 @@ fn answered_flow_moves_after_three_errors() {
         exchange(&client, &udp_port, &first);
         // Keeps the port reserved while refusing datagrams.
         first.connect(address).expect("connect");
-        // On the loopback a refusal is there when the send returns.
-        (0..3).for_each(|_| assert!(!answers(&client, udp_port.address())));
+        (0..3).for_each(|_| send_dropped(&client, &udp_port));
         ask(&client, udp_port.address(), b"?");
         // And there the client stays, with one flow.
         let (first, second) = (mirror(&client, udp_port.address()), mirror(&client, udp_port.address()));
@@ -176,6 +177,7 @@ fn flow_keeps_its_only_endpoint() {
 
 #[test]
 fn reply_resets_error_count() {
+    recorded();
     for driver in DRIVERS {
         // Answers one datagram, and refuses two: it is closed while they come. The reservation keeps other tests' clients off its port.
         let flaky = UdpPort::reserve();
@@ -191,7 +193,7 @@ fn reply_resets_error_count() {
         for _ in 0..5 {
             exchange(&client, &udp_port, &UdpSocket::bind(address).expect("the port is ours"));
             for _ in 0..2 {
-                assert!(!answers(&client, udp_port.address()));
+                send_dropped(&client, &udp_port);
             }
         }
         assert_eq!(bed.plane.stats().flows, 1);
