@@ -133,8 +133,7 @@ impl ChangeRing {
 fn memory_bytes(object: &Object) -> usize {
     let items = match object {
         Object::Backend(backend) => size_of_val(backend.spec.endpoints.as_slice()),
-        // Each is a string with an allocation of its own.
-        Object::Ban(ban) => 64 * ban.spec.cidrs.len(),
+        Object::Ban(ban) => size_of_val(ban.spec.cidrs.as_slice()),
         _ => 0,
     };
     (8 << 10) + 3 * json_bytes(object) + 2 * items
