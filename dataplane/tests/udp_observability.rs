@@ -315,19 +315,19 @@ fn unreachable_endpoint_is_recorded() {
         let watched = Watched::with(driver, &[plans::endpoint(away)], &UdpSettings::default());
         let client = client();
         assert!(!answers(&client, watched.udp_port.address()));
-            watched.expect_metrics(
-                true,
-                Some(away),
-                &[
-                    ("sessions_accepted_total{L}", 1.0),
-                    ("sessions_closed_total{L,reason=connect_failed}", 1.0),
-                    ("session_duration_seconds{L}", 1.0),
-                    ("connect_attempts_total{E}", 1.0),
-                    ("connect_failures_total{E,cause=unreachable}", 1.0),
-                    ("datagrams_dropped_total{L,reason=connect_failed}", 1.0),
-                ],
-            );
-            watched.expect_close(&client, None, &[("reason", json!("connect_failed"))]);
+        watched.expect_metrics(
+            true,
+            Some(away),
+            &[
+                ("sessions_accepted_total{L}", 1.0),
+                ("sessions_closed_total{L,reason=connect_failed}", 1.0),
+                ("session_duration_seconds{L}", 1.0),
+                ("connect_attempts_total{E}", 1.0),
+                ("connect_failures_total{E,cause=unreachable}", 1.0),
+                ("datagrams_dropped_total{L,reason=connect_failed}", 1.0),
+            ],
+        );
+        watched.expect_close(&client, None, &[("reason", json!("connect_failed"))]);
     }
 }
 
