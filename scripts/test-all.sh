@@ -6,7 +6,10 @@ cd "$(dirname "$0")/.."
 source scripts/lab.sh
 source scripts/steps.sh
 
-all_parts=(crates forwarding failover kubernetes dashboard upgrade kernel-links kernel-features ansible keycloak rest)
+all_parts=(
+  crates forwarding failover kubernetes dashboard upgrade-0.1 upgrade-0.2 upgrade-0.3 upgrade-0.4
+  kernel-bonds kernel-links kernel-6.1 kernel-6.12 ansible-2.14 ansible-2.19 keycloak rest
+)
 
 part_crates() {
   run_tests --profile part-crates
@@ -42,9 +45,11 @@ part_dashboard() {
   run_tests --profile part-dashboard
 }
 
-part_upgrade() {
-  scripts/test-upgrade.sh
-}
+# Each release has its own part, because building it takes longer than the test.
+part_upgrade_0.1() { scripts/test-upgrade.sh 0.1.0; }
+part_upgrade_0.2() { scripts/test-upgrade.sh 0.2.0; }
+part_upgrade_0.3() { scripts/test-upgrade.sh 0.3.0; }
+part_upgrade_0.4() { scripts/test-upgrade.sh 0.4.0; }
 
 # kernel_tests PROFILE: FILTER selects some by name.
 kernel_tests() {
@@ -55,17 +60,16 @@ kernel_tests() {
   run_tests --profile "$1" ${FILTER:+--no-tests=warn --filterset "test(/$FILTER/)"}
 }
 
-part_kernel_links() {
-  kernel_tests part-kernel-links
-}
+part_kernel_bonds() { kernel_tests part-kernel-bonds; }
+part_kernel_links() { kernel_tests part-kernel-links; }
+part_kernel_6.1() { kernel_tests part-kernel-6-1; }
+part_kernel_6.12() { kernel_tests part-kernel-6-12; }
 
-part_kernel_features() {
-  kernel_tests part-kernel-features
-}
+part_ansible_2.14() { ANSIBLE_VERSIONS=2.14 deploy/ansible/tests/run.sh; }
+part_ansible_2.19() { ANSIBLE_VERSIONS=2.19 deploy/ansible/tests/run.sh; }
 
-part_ansible() {
-  deploy/ansible/tests/run.sh
-}
+# For `make test-ansible`: both, or those of ANSIBLE_VERSIONS.
+part_ansible() { deploy/ansible/tests/run.sh; }
 
 part_keycloak() {
   command -v mvn >/dev/null || scripts/apt.sh maven

@@ -1,13 +1,22 @@
 #!/usr/bin/env bash
 # Upgrades real three-node clusters to this checkout under traffic: from 0.1.0 by restarts, and from each later release in place.
-# Each release is built from git once, below the target directory. With PREVIOUS, only the upgrade from that binary runs.
+# Each release is built from git once, below the target directory. Arguments select releases by version. With PREVIOUS, only the
+# upgrade from that binary runs.
 # The in-place upgrade needs root; without root it is skipped, and the script exits with 3.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source scripts/test-build.sh
 
-# Guideway 0.1.0, 0.2.0, 0.3.0 and 0.4.0.
-releases=(745c933 f9c4fd3 b7adb87 02c1380)
+declare -A commits=([0.1.0]=745c933 [0.2.0]=f9c4fd3 [0.3.0]=b7adb87 [0.4.0]=02c1380)
+mapfile -t versions < <(printf '%s\n' "${!commits[@]}" | sort --version-sort)
+releases=()
+for version in "${@:-${versions[@]}}"; do
+  if [[ -z ${commits[$version]:-} ]]; then
+    echo "$version is not a release; choose from: ${versions[*]}" >&2
+    exit 2
+  fi
+  releases+=("${commits[$version]}")
+done
 
 build_release() {
   local release=$1
