@@ -21,12 +21,25 @@ const RECORDS: &str = "guideway_forwarding_records_total";
 
 /// Floods the routes until so many listeners are under pressure, summed over the nodes. Returns a function that renews the pressure.
 pub(crate) fn flood<'a>(site: &Site, routes: &'a [Route], listeners: f64) -> impl Fn() + use<'a> {
+    paced_flood(site, routes, listeners, || ())
+}
+
+/// [`flood`], with a call of `pace` after every 50 SYNs to each route.
+pub(crate) fn paced_flood<'a, P: Fn()>(
+    site: &Site,
+    routes: &'a [Route],
+    listeners: f64,
+    pace: P,
+) -> impl Fn() + use<'a, P> {
     let source = add_silent_client(site);
     let send = move || {
-        let targets = routes.iter().map(|route| route.target(IPV4)).cycle();
-        targets
-            .take(1000 * routes.len())
-            .for_each(|target| send_syn(source, target));
+        for _ in 0..20 {
+            let targets = routes.iter().map(|route| route.target(IPV4)).cycle();
+            targets
+                .take(50 * routes.len())
+                .for_each(|target| send_syn(source, target));
+            pace();
+        }
     };
     wait::until("the listeners are under pressure", || {
         send();

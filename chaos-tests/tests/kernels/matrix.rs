@@ -4,15 +4,17 @@
 
 mod ipvs;
 
+use std::cell::RefCell;
+
 use crate::forwarding_bans::wait_for_refusal;
 use crate::forwarding_diagnosis::assert_diagnosed;
-use crate::forwarding_floods::{COOKIES, STATELESS, assert_has_options, flood};
+use crate::forwarding_floods::{COOKIES, STATELESS, assert_has_options, paced_flood};
 use guideway_chaos_tests::boxes::Boxes;
 use guideway_chaos_tests::guest::{Guest, Machine};
 use guideway_chaos_tests::lab::guest_node::{GUEST, Wiring};
 use guideway_chaos_tests::lab::load::Load;
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::site::{FAMILIES, REMOTE, Site, Topology};
+use guideway_chaos_tests::lab::site::{FAMILIES, IPV4, REMOTE, Site, Topology};
 use guideway_chaos_tests::lab::{OUTSIDE, Setup};
 use guideway_chaos_tests::workload::preamble::Preamble;
 use guideway_chaos_tests::workload::servers::BULK;
@@ -271,7 +273,9 @@ fn ban_and_flood(kernel: &'static str, nic: &'static str) {
     let (site, routes) = (&lab.site, &lab.forwarded);
     assert_ban_applies(site, routes);
 
-    let renew = flood(site, routes, 2.0);
+    // An unpaced flood takes all of the emulated CPU, so that the node misses its heartbeats and loses its addresses.
+    let proxied = RefCell::new(lab.proxied[0].connect(IPV4));
+    let renew = paced_flood(site, routes, 2.0, move || proxied.borrow_mut().assert_echoes(1));
     let mut connections = Vec::new();
     for route in routes {
         renew();
