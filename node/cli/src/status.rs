@@ -220,6 +220,7 @@ impl Report {
         if self.nodes.iter().filter(|node| node.votes()).count() == 2 {
             text += TWO_VOTERS;
         }
+        text += &self.witness_notice().unwrap_or_default();
         text += &self.upgrade_notice().unwrap_or_default();
         if !self.addresses.is_empty() {
             text += &format!("\n{}", address::table(&self.addresses));
@@ -276,6 +277,20 @@ impl Report {
             Some((_, staleness)) => format!("\nThe listeners' conditions date from {}.\n", staleness.since),
             None => "\nNo listener has a problem.\n".to_owned(),
         }
+    }
+
+    /// The advice to remove a witness beside an odd number of nodes. It raises the quorum there, and so tolerates no further failure.
+    fn witness_notice(&self) -> Option<String> {
+        let (witnesses, nodes): (Vec<_>, Vec<_>) = self.nodes.iter().partition(|node| node.witness);
+        let [witness] = witnesses.as_slice() else { return None };
+        let are_voting = nodes.iter().all(|node| node.live == Some(true) && node.votes());
+        (are_voting && nodes.len() >= 3 && nodes.len() % 2 == 1).then(|| {
+            format!(
+                "With {} nodes, the cluster survives as many failures without its witness. Remove it: `guideway remove {}`.\n",
+                nodes.len(),
+                witness.name
+            )
+        })
     }
 
     /// The next step of an upgrade that is not finalized.
@@ -419,6 +434,28 @@ mod tests {
                 .contains("6. Run `guideway cluster finalize`")
         );
         assert_eq!((notice(6, [6, 6]), notice(7, [7, 7])), (None, None));
+    }
+
+    #[test]
+    fn a_witness_beside_three_nodes_is_spare() {
+        let advises = |nodes: usize, is_live: bool| {
+            let member = |name: String, witness: bool, live: bool| {
+                NodeRow::of(
+                    &json!({"metadata": {"name": name}, "status": {"role": "follower", "live": live, "witness": witness}}),
+                )
+            };
+            let nodes = (0..nodes).map(|number| member(format!("n{number}"), false, is_live || number > 0));
+            let report = Report {
+                nodes: nodes.chain([member("w".to_owned(), true, true)]).collect(),
+                ..Report::default()
+            };
+            report.table().contains("`guideway remove w`")
+        };
+        assert_eq!(
+            [2, 3, 4, 5].map(|nodes| advises(nodes, true)),
+            [false, true, false, true]
+        );
+        assert!(!advises(3, false), "a node is down");
     }
 
     #[test]
