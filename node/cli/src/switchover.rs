@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
@@ -10,6 +11,7 @@ use clap::Args;
 use guideway_client::addresses::GROUP;
 use guideway_client::{self as client, Client, RequestError};
 use guideway_model::resource::{Backend, SingleWriter, WriterPhase, WriterStatus};
+use guideway_system::process_tree::ProcessTree;
 use guideway_system::signals::Stop;
 use guideway_system::text::duration;
 use serde_json::json;
@@ -26,6 +28,9 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Clients wait meanwhile, so it is shorter than that of other commands.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+/// How long an interrupted command may take to end, before it is killed.
+const KILL_DELAY: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
 pub(super) struct SwitchoverArgs {
@@ -71,6 +76,8 @@ pub(super) enum SwitchoverError {
     Spawn(io::Error),
     #[error("the command failed ({0})")]
     Command(ExitStatus),
+    #[error("the next writer did not become eligible within {}; see `guideway get endpointhealths`", duration::format(*.0))]
+    NoNextWriter(Duration),
     #[error("{wanted} did not become eligible in time, so the writer is {writer}")]
     OtherWriter { wanted: String, writer: SocketAddr },
 }
@@ -99,19 +106,14 @@ pub(super) async fn execute(client: &Client, args: &SwitchoverArgs) -> Result<St
     }
     let (mut signals, start) = (Stop::listen().map_err(SwitchoverError::Signals)?, Instant::now());
     switchover.step("Start", to).await?;
-    let result = tokio::select! {
-        result = switchover.run() => result,
-        signal = signals.next() => Err(SwitchoverError::Interrupted(signal)),
-    };
-    if let Err(error) = result {
-        // Without it the switchover expires.
-        drop(timeout(RENEW_INTERVAL, switchover.step("Cancel", None)).await);
-        report("cancelled; the cluster takes whichever endpoint is eligible");
-        return Err(error);
-    }
-    let (writer, epoch) = tokio::select! {
-        found = switchover.next_writer() => found?,
-        signal = signals.next() => return Err(SwitchoverError::Interrupted(signal)),
+    let (writer, epoch) = match switchover.run(&mut signals).await {
+        Ok(found) => found,
+        Err(error) => {
+            // Without it the switchover expires.
+            drop(timeout(RENEW_INTERVAL, switchover.step("Cancel", None)).await);
+            report("cancelled; the cluster takes whichever endpoint is eligible");
+            return Err(error);
+        }
     };
     let (elapsed, hold) = (start.elapsed(), spec.hold_new_sessions());
     if elapsed > hold {
@@ -131,42 +133,48 @@ pub(super) async fn execute(client: &Client, args: &SwitchoverArgs) -> Result<St
 }
 
 impl Switchover<'_> {
-    /// Fences the writer, runs the command, and lets the next epoch open.
-    async fn run(&self) -> Result<(), SwitchoverError> {
+    /// Fences the writer, runs the command, and waits for the next epoch. The command has ended when this returns.
+    async fn run(&self, signals: &mut Stop) -> Result<(SocketAddr, u64), SwitchoverError> {
         report("holding new connections");
         sleep(GRACE).await;
-        if !self.args.command.is_empty() {
-            self.step("Fence", None).await?;
-            tokio::select! {
-                result = self.run_command() => result?,
-                never = self.renew() => match never {},
-            }
+        if let Some((program, arguments)) = self.args.command.split_first() {
+            until_signal(signals, self.step("Fence", None)).await?;
+            let command = async {
+                until_signal(signals, self.fenced()).await?;
+                run_command(program, arguments, signals).await
+            };
+            self.renewing("Fence", pin!(command)).await?;
         }
         let finish = || async { self.step("Finish", None).await.map(Progress::Done) };
-        Ok(wait::until(Some(self.args.timeout), finish).await?)
+        until_signal(signals, wait::until(Some(self.args.timeout), finish)).await?;
+        let next_writer = pin!(until_signal(signals, self.next_writer()));
+        match self.renewing("Finish", next_writer).await {
+            Err(SwitchoverError::Wait(WaitError::TimedOut { timeout, .. })) => {
+                Err(SwitchoverError::NoNextWriter(timeout))
+            }
+            result => result,
+        }
     }
 
-    async fn run_command(&self) -> Result<(), SwitchoverError> {
+    async fn fenced(&self) -> Result<(), WaitError> {
         self.until(|writer| match (writer.phase, &writer.switchover) {
             (WriterPhase::Vacant, Some(switchover)) if switchover.name == self.name => Progress::Done(()),
             _ => Progress::Pending("waiting for the nodes to close the writer's connections".to_owned()),
         })
-        .await?;
-        let Some((program, arguments)) = self.args.command.split_first() else {
-            return Ok(());
-        };
-        let status = tokio::process::Command::new(program).args(arguments).status().await;
-        match status.map_err(SwitchoverError::Spawn)? {
-            status if status.success() => Ok(()),
-            status => Err(SwitchoverError::Command(status)),
-        }
+        .await
     }
 
-    /// A failure does not stop the command, which may be half done. The next step reports it.
-    async fn renew(&self) -> std::convert::Infallible {
-        loop {
-            sleep(RENEW_INTERVAL).await;
-            drop(timeout(RENEW_INTERVAL, self.step("Fence", None)).await);
+    /// Repeats a step during `work`. A failure does not stop a command, which may be half done. The next step reports it.
+    async fn renewing<T>(&self, step: &str, work: impl Future<Output = T>) -> T {
+        let renew = async {
+            loop {
+                sleep(RENEW_INTERVAL).await;
+                drop(timeout(RENEW_INTERVAL, self.step(step, None)).await);
+            }
+        };
+        tokio::select! {
+            result = work => result,
+            never = renew => never,
         }
     }
 
@@ -198,6 +206,44 @@ impl Switchover<'_> {
         let body = json!({"metadata": {"name": self.name}, "spec": spec});
         self.client.post(&path, &body).await.map(drop)
     }
+}
+
+async fn until_signal<T, E: Into<SwitchoverError>>(
+    signals: &mut Stop,
+    work: impl Future<Output = Result<T, E>>,
+) -> Result<T, SwitchoverError> {
+    tokio::select! {
+        result = work => result.map_err(Into::into),
+        signal = signals.next() => Err(SwitchoverError::Interrupted(signal)),
+    }
+}
+
+/// After a signal, ends the command and its children first: the old writer must not return while they may still demote it.
+async fn run_command(program: &OsString, arguments: &[OsString], signals: &mut Stop) -> Result<(), SwitchoverError> {
+    let spawned = tokio::process::Command::new(program).args(arguments).spawn();
+    let mut child = spawned.map_err(SwitchoverError::Spawn)?;
+    let mut tree = ProcessTree::of(child.id().unwrap_or_default());
+    let signal = tokio::select! {
+        biased;
+        signal = signals.next() => signal,
+        status = child.wait() => {
+            let status = status.map_err(SwitchoverError::Spawn)?;
+            return status.success().then_some(()).ok_or(SwitchoverError::Command(status));
+        }
+    };
+    report("stopping the command; connections are held until it has ended");
+    tree.terminate();
+    let mut kill_at = Instant::now() + KILL_DELAY;
+    while tree.is_running() {
+        if Instant::now() >= kill_at {
+            tree.kill();
+        }
+        tokio::select! {
+            () = sleep(POLL_INTERVAL) => {}
+            _ = signals.next() => kill_at = Instant::now(),
+        }
+    }
+    Err(SwitchoverError::Interrupted(signal))
 }
 
 /// Of a name's addresses, an eligible one comes first.

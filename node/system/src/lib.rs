@@ -12,5 +12,6 @@ pub mod egress;
 pub mod file_owner;
 pub mod parent_watch;
 pub mod private_file;
+pub mod process_tree;
 pub mod signals;
 pub mod text;
