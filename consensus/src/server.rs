@@ -242,6 +242,12 @@ impl Consensus {
         leader_contact::leader_contact(&self.node.context)
     }
 
+    /// Whether the leader's heartbeats are overdue. That is so long before [`LeaderContact::Lost`], and during every election.
+    #[doc(hidden)]
+    pub fn is_leader_overdue(&self) -> bool {
+        leader_contact::is_overdue(&self.node.context)
+    }
+
     /// A timeout for something that waits for the log: `base`, and more while disks or links are slow.
     pub fn timeout(&self, base: Duration) -> Duration {
         self.node.context.timeouts.for_log(base)

@@ -158,6 +158,7 @@ impl ListenerState {
                 .unwrap_or_default(),
             session_settings: Rc::new(SessionSettings {
                 pool: pool.map(|pool| pool.number).unwrap_or_default(),
+                needs_lease: pool.is_some_and(|pool| pool.has_single_writer),
                 ..SessionSettings::new(&listener.settings, &BackendSettings::default(), defaults)
             }),
             proxy_policy: ProxyPolicy::of(listener.settings.proxy.as_ref(), defaults),
@@ -451,6 +452,7 @@ impl ListenerState {
         };
         let session_settings = SessionSettings {
             pool: self.session_settings.pool,
+            needs_lease: self.session_settings.needs_lease,
             ..SessionSettings::new(&self.settings, &upstream.settings, &shared.timeouts)
         };
         let limit = self

@@ -4,6 +4,7 @@ mod affinity;
 mod ejection;
 mod fixture;
 mod inspection;
+mod leases;
 mod pin_scan;
 mod pins;
 mod redispatch;

@@ -40,7 +40,7 @@ pub mod health {
         GrpcProbe, HttpProbe, LastProbe, LocalHealth, Met, Passive, Pattern, Probe, SecretKey, SecretScope, Step,
         TlsProbe, Trust,
     };
-    pub use guideway_state::state::{Verdict, Vote};
+    pub use guideway_state::state::{FirstCheck, Verdict, Vote};
 }
 
 /// Object metadata.

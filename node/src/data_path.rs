@@ -1,7 +1,6 @@
 //! The handle through which controllers and RPC handlers reach the proxy and kernel forwarding.
 
 mod acme;
-mod faults;
 pub(crate) mod forwarding;
 mod leases;
 pub(crate) mod own_addresses;
@@ -14,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use guideway_consensus::Consensus;
 use guideway_dataplane::{AcmeChallenges, ClusterLimits, DataPlane, FlowReplicas};
+use guideway_duties::eligibility::Offer;
 use guideway_forwarding::Forwarder;
 use guideway_model::ban::BanTable;
 use guideway_model::node::{DriverInfo, NodeId, NodeStats};
@@ -21,10 +21,9 @@ use guideway_model::plan::{EndpointPhase, Route};
 use guideway_model::resource::AcmeChallenge;
 use guideway_model::state::Applied;
 use guideway_model::{Plan, State};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 pub(crate) use self::acme::{ChallengeState, ChallengeStates};
-pub(crate) use self::faults::{AddressFaults, Fault};
 use self::forwarding::Forwarding;
 pub(crate) use self::leases::LeasePublisher;
 use guideway_system::text::duration;
@@ -33,6 +32,12 @@ use guideway_system::text::duration;
 const MAX_BLOCKING_CALLS: u32 = 4;
 /// How long shutdown waits for those calls: longer than the data plane's own timeout for them.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Queries that wait to be relayed; further ones get no response.
+const MAX_QUEUED_RELAYS: usize = 32;
+
+/// The node whose offer a peer asks for, and the channel for it.
+type RelayRequest = (NodeId, oneshot::Sender<Option<Offer>>);
 
 /// The running proxy and forwarder, with the state and plan that they serve. Clones share them.
 #[derive(Clone)]
@@ -46,7 +51,8 @@ pub(crate) struct DataPath {
     cluster_limits: ClusterLimits,
     leases: LeasePublisher,
     flow_replicas: Arc<FlowReplicas>,
-    address_faults: watch::Sender<AddressFaults>,
+    offer: watch::Sender<Offer>,
+    relay: watch::Sender<Option<mpsc::Sender<RelayRequest>>>,
     challenge_states: watch::Sender<ChallengeStates>,
     /// The log index up to which this node serves the state, and has reported the results.
     served: watch::Sender<u64>,
@@ -88,7 +94,8 @@ impl DataPath {
             flow_replicas: data_plane.flow_replicas(),
             data_plane: Arc::new(Mutex::new(Some(data_plane))),
             forwarding,
-            address_faults: watch::Sender::default(),
+            offer: watch::Sender::default(),
+            relay: watch::Sender::default(),
             challenge_states: watch::Sender::default(),
             served: watch::Sender::default(),
             permits: Arc::new(Semaphore::new(MAX_BLOCKING_CALLS as usize)),
@@ -167,12 +174,27 @@ impl DataPath {
         endpoints
     }
 
-    pub(crate) fn address_faults(&self) -> AddressFaults {
-        self.address_faults.borrow().clone()
+    /// The addresses that this node could serve, with its faults.
+    pub(crate) fn offer(&self) -> Offer {
+        self.offer.borrow().clone()
     }
 
-    pub(crate) fn set_address_faults(&self, faults: AddressFaults) {
-        self.address_faults.send_replace(faults);
+    pub(crate) fn set_offer(&self, offer: Offer) {
+        self.offer.send_replace(offer);
+    }
+
+    /// The requests of [`DataPath::relay_offer`], for a task that can call peers.
+    pub(crate) fn open_relay(&self) -> mpsc::Receiver<RelayRequest> {
+        let (sender, receiver) = mpsc::channel(MAX_QUEUED_RELAYS);
+        self.relay.send_replace(Some(sender));
+        receiver
+    }
+
+    /// Fetches a node's offer for a peer that cannot reach it.
+    pub(crate) async fn relay_offer(&self, node: NodeId) -> Option<Offer> {
+        let (reply, response) = oneshot::channel();
+        self.relay.borrow().as_ref()?.try_send((node, reply)).ok()?;
+        response.await.ok()?
     }
 
     /// The worst state among these ACME challenges.
@@ -259,6 +281,7 @@ impl DataPath {
         stats.host_problems = problems
             .map(|(problem, message)| (problem.reason().to_owned(), message))
             .collect();
+        stats.host_problems.extend(self.leases.problem());
         if let Some(data_plane) = self.data_plane().as_ref() {
             let (traffic, running) = (data_plane.stats(), data_plane.driver());
             stats.sessions += traffic.sessions;

@@ -17,11 +17,11 @@ pub(crate) mod timed_pages;
 pub(crate) mod trace;
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use bytes::Bytes;
 use guideway_api::ports::{AuditPage, AuditQuery, DiagnosticFiles, RolloutQuery, RouteObservation, TraceResponse};
 use guideway_consensus::Consensus;
+use guideway_duties::eligibility::{Offer, QUERY_INTERVAL, Query};
 use guideway_duties::rebalance::{Closes, NodeCount};
 use guideway_model::health::{CheckTarget, Met};
 use guideway_model::impact::EffectCounts;
@@ -39,7 +39,6 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::client::RpcClient;
 pub(crate) use self::phase::{Phase, Replica};
 pub(crate) use self::server::RpcServer;
-use crate::data_path::AddressFaults;
 use crate::data_path::ChallengeState;
 
 /// A request to one node. Variant and field names are part of the wire format.
@@ -96,6 +95,8 @@ pub(crate) enum RpcRequest {
     ClosedSessions(ClosedQuery),
     /// The faults that impair its floating addresses.
     AddressFaults,
+    /// Those of another node, which the requester cannot reach.
+    AddressFaultsOf(NodeId),
     /// Its connections on floating addresses, and who still sends to these.
     AddressUse(std::collections::BTreeSet<std::net::IpAddr>),
     /// Whether it serves a change. It has no result until it does.
@@ -143,7 +144,7 @@ pub(crate) enum RpcResponse {
     ClosedSessions(Vec<ClosedSession>),
     /// Session counts by predicted effect.
     Impact(EffectCounts),
-    AddressFaults(AddressFaults),
+    AddressFaults(Offer),
     AddressUse(addresses::AddressUse),
     /// One element for each route of the query.
     Rollout(Vec<RouteObservation>),
@@ -151,15 +152,27 @@ pub(crate) enum RpcResponse {
     Nothing,
 }
 
+/// The response to a query; `None` if there is none in time.
+pub(crate) async fn offer(consensus: &Consensus, query: Query) -> Option<Offer> {
+    let Some(via) = query.via else {
+        return direct_offer(consensus, query.peer).await;
+    };
+    let request = encode(&RpcRequest::AddressFaultsOf(query.peer));
+    match serde_json::from_slice(&consensus.call_peer(via, request, 2 * QUERY_INTERVAL).await.ok()?) {
+        Ok(RpcResponse::AddressFaults(offer)) => Some(offer),
+        Ok(_) | Err(_) => None,
+    }
+}
+
 /// `None` if the peer does not respond. One that is starting, or of an older version, offers no address.
-pub(crate) async fn address_faults(consensus: &Consensus, peer: NodeId, timeout: Duration) -> Option<AddressFaults> {
+pub(crate) async fn direct_offer(consensus: &Consensus, peer: NodeId) -> Option<Offer> {
     let response = consensus
-        .call_peer(peer, encode(&RpcRequest::AddressFaults), timeout)
+        .call_peer(peer, encode(&RpcRequest::AddressFaults), QUERY_INTERVAL)
         .await
         .ok()?;
     match serde_json::from_slice(&response) {
-        Ok(RpcResponse::AddressFaults(faults)) => Some(faults),
-        Ok(_) | Err(_) => Some(AddressFaults::new()),
+        Ok(RpcResponse::AddressFaults(offer)) => Some(offer),
+        Ok(_) | Err(_) => Some(Offer::new()),
     }
 }
 

@@ -151,6 +151,6 @@ fn drain_name(number: usize) -> String {
 }
 
 #[expect(clippy::expect_used, reason = "the manifests are constants")]
-fn object(json: Value) -> Object {
+pub(crate) fn object(json: Value) -> Object {
     serde_json::from_value(json).expect("a valid manifest")
 }

@@ -256,11 +256,7 @@ impl Process {
         let down = health_states
             .iter()
             .filter(|(_, machine)| machine.status() == LocalStatus::Down);
-        let opinion = LocalHealth {
-            up: false,
-            reason: "it does not answer".to_owned(),
-            weight_percent: None,
-        };
+        let opinion = LocalHealth::new(false, "it does not answer".to_owned());
         let down: BTreeMap<CheckTarget, LocalHealth> =
             down.map(|(watched, _)| (watched.clone(), opinion.clone())).collect();
         let is_up = |watched: &CheckTarget| standing(watched) == Some(LocalStatus::Up);

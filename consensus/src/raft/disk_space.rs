@@ -240,7 +240,9 @@ impl WriteClass {
             | Command::Confirm { .. }
             | Command::RollBack { .. }
             | Command::ReleaseLeases { .. }
+            | Command::ReleaseOrphanedLeases { .. }
             | Command::Switchover { .. }
+            | Command::ExpireSwitchover { .. }
             | Command::ReportAddresses { .. }
             | Command::ReportMoves { .. }
             | Command::PlaceAddresses { .. }

@@ -13,6 +13,9 @@ use crate::runtime::clock;
 /// An election takes less than this.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Fewer than an election waits for, so that a node doubts its leader before it takes a silent peer's addresses.
+const OVERDUE_HEARTBEATS: u32 = 4;
+
 /// A node's contact with the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaderContact {
@@ -124,6 +127,22 @@ pub(crate) fn leader_contact(context: &Context) -> LeaderContact {
 pub(crate) fn has_recent_contact(context: &Context) -> bool {
     let confirmed = context.contact.times().confirmed;
     confirmed.is_some_and(|(at, _)| at.elapsed() < timeout(context) / 2)
+}
+
+/// Whether several of the leader's heartbeats are missing, or on the leader a quorum's acknowledgements.
+pub(crate) fn is_overdue(context: &Context) -> bool {
+    let Some(running) = context.raft.running() else {
+        return true;
+    };
+    let silence = if context.raft.leader() == Some(context.id()) {
+        let metrics = running.metrics();
+        let is_alone = metrics.membership_config.membership().voter_ids().count() == 1;
+        (is_alone.then_some(Duration::ZERO)).or(metrics.last_quorum_acked.map(|acked| acked.elapsed()))
+    } else {
+        context.contact.since_append()
+    };
+    let limit = (context.timeouts).for_log(OVERDUE_HEARTBEATS * context.config.tuning.heartbeat_interval);
+    silence.is_none_or(|silence| silence >= limit)
 }
 
 fn timeout(context: &Context) -> Duration {

@@ -100,6 +100,8 @@ pub struct Connection {
     pub handshake_difference: Option<u32>,
     /// The proxy's figures so far, which it has counted.
     pub performance: guideway_plan::session::Performance,
+    /// Whether its client's data needs a lease on a single writer, even if its route is gone.
+    pub needs_lease: bool,
 }
 
 /// The TCP state of one socket.

@@ -231,6 +231,7 @@ impl Case {
             until: Instant::now() + remaining,
             admits: true,
             hold: Duration::ZERO,
+            awaits_first_writer: false,
         };
         let pool = pool(self.is_ipv4, &[1], mode(self.mode)).number;
         Arc::new(self.is_leased.then_some((pool, lease)).into_iter().collect())

@@ -148,7 +148,7 @@ impl Metrics {
     pub(crate) fn probed(&self, watched: &CheckTarget, outcome: &Found) {
         let result = match outcome {
             Found::Passed => "passed",
-            Found::Failed(_) => "failed",
+            Found::Failed(_) | Found::Unreachable(_) => "failed",
             Found::Nothing(_) => "not_sent",
         };
         metrics::counter!(CHECKS.name, "type" => watched.check.probe.as_str(), "result" => result).increment(1);

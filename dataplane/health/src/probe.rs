@@ -73,10 +73,14 @@ enum Failure {
     Tls { target: SocketAddr, source: io::Error },
     #[error("{target} sent an invalid MySQL handshake")]
     NotMySql { target: SocketAddr },
-    #[error(
-        "{target} denied the login of the Galera check; create the user guideway without a password for the nodes' addresses"
-    )]
-    GaleraLogin { target: SocketAddr },
+    #[error("{target} denied the login of user guideway with MySQL error {code}: {message}")]
+    GaleraLogin {
+        target: SocketAddr,
+        code: u16,
+        message: String,
+    },
+    #[error("{target} does not offer TLS; give the server a certificate, or remove tls from the check")]
+    NoMySqlTls { target: SocketAddr },
     #[error("{target} is not synced with a primary Galera component: its state is {state:?}")]
     GaleraState { target: SocketAddr, state: String },
     #[error("{target} rejected the connection with MySQL error {code}: {message}")]
@@ -106,8 +110,8 @@ impl Failure {
     fn into_result(self) -> Found {
         match &self {
             Failure::Local { .. } => Found::Nothing(self.to_string()),
-            Failure::Connect { .. }
-            | Failure::Broken { .. }
+            Failure::Connect { .. } | Failure::Timeout { .. } => Found::Unreachable(self.to_string()),
+            Failure::Broken { .. }
             | Failure::Closed { .. }
             | Failure::NotExpected { .. }
             | Failure::Status { .. }
@@ -118,14 +122,14 @@ impl Failure {
             | Failure::NotMySql { .. }
             | Failure::MySql { .. }
             | Failure::GaleraLogin { .. }
+            | Failure::NoMySqlTls { .. }
             | Failure::GaleraState { .. }
             | Failure::Body { .. }
             | Failure::Digest { .. }
             | Failure::HeaderValue { .. }
             | Failure::Forbidden { .. }
             | Failure::Step { .. }
-            | Failure::Grpc { .. }
-            | Failure::Timeout { .. } => Found::Failed(self.to_string()),
+            | Failure::Grpc { .. } => Found::Failed(self.to_string()),
         }
     }
 }
@@ -244,14 +248,14 @@ async fn run(cx: Context<'_>) -> Result<(), Failure> {
         (Probe::Quic, _) => Box::pin(quic::negotiate_version(target, sockets.sources, check.proxy)).await,
         (Probe::Steps(steps), _) => Box::pin(steps::run(cx, steps)).await,
         (Probe::Tls(tls), _) => Box::pin(run_over_tls(cx, tls)).await,
-        (Probe::Tcp(_) | Probe::Http(_) | Probe::MySql | Probe::Galera | Probe::Grpc(_), Some(tls)) => {
+        (Probe::Galera, _) => Box::pin(mysql::check_galera(cx)).await,
+        (Probe::Tcp(_) | Probe::Http(_) | Probe::MySql | Probe::Grpc(_), Some(tls)) => {
             Box::pin(run_over_tls(cx, tls)).await
         }
-        (Probe::Tcp(_) | Probe::Http(_) | Probe::MySql | Probe::Galera | Probe::Grpc(_), None) => {
+        (Probe::Tcp(_) | Probe::Http(_) | Probe::MySql | Probe::Grpc(_), None) => {
             let mut stream = cx.connect(server_sends_first(&check.probe)).await?;
             match check.probe {
                 Probe::MySql => mysql::check_login(&mut stream, target).await?,
-                Probe::Galera => mysql::check_galera(&mut stream, target).await?,
                 _ => exchange(cx, &mut stream).await?,
             }
             if matches!(&check.probe, Probe::Tcp(exchanges) if !exchanges.is_empty()) {
@@ -297,7 +301,7 @@ async fn exchange(cx: Context<'_>, stream: &mut dyn Stream) -> Result<(), Failur
 
 /// Whether the server sends first in this probe.
 fn server_sends_first(probe: &Probe) -> bool {
-    matches!(probe, Probe::MySql | Probe::Galera)
+    matches!(probe, Probe::MySql)
         || matches!(probe, Probe::Tcp(exchanges) if exchanges.first().is_some_and(|first| first.send.is_empty()))
 }
 

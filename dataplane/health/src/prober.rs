@@ -166,7 +166,7 @@ impl Prober {
         } = self.schedule().last(watched)?.clone();
         let (passed, reason) = match result {
             Found::Passed => (true, String::new()),
-            Found::Failed(reason) | Found::Nothing(reason) => (false, reason),
+            Found::Failed(reason) | Found::Unreachable(reason) | Found::Nothing(reason) => (false, reason),
         };
         Some(LastProbe {
             passed,
@@ -194,7 +194,7 @@ impl Prober {
         .await
         {
             Found::Passed => Ok(()),
-            Found::Failed(reason) | Found::Nothing(reason) => Err(reason),
+            Found::Failed(reason) | Found::Unreachable(reason) | Found::Nothing(reason) => Err(reason),
         }
     }
 
@@ -283,10 +283,12 @@ impl Prober {
         let mut changed = false;
         for (probe, result) in done {
             self.inner.metrics.probed(&probe.watched, &result);
+            let was_unreachable = schedule.is_unreachable(&probe.watched);
             if schedule.finish(&probe, result, now) {
                 changed = true;
                 log(&probe.watched, schedule.local_health(&probe.watched));
             }
+            changed |= schedule.is_unreachable(&probe.watched) != was_unreachable;
         }
         drop(schedule);
         if changed {

@@ -31,6 +31,8 @@ pub(crate) struct SessionSettings {
     pub(crate) preserves_client_address: bool,
     /// The route's pool; 0 before the session has a route.
     pub(crate) pool: PoolNumber,
+    /// Whether the route has had a single writer. The session then needs a lease for life, whatever happens to the route.
+    pub(crate) needs_lease: bool,
 }
 
 impl SessionSettings {
@@ -56,6 +58,7 @@ impl SessionSettings {
                 user_timeout: backend.user_timeout,
             },
             proxy: backend.proxy,
+            needs_lease: false,
             may_hand_over: matches!(backend.forwarding, ForwardingMode::Nat | ForwardingMode::Auto),
             is_auto: backend.forwarding == ForwardingMode::Auto,
             preserves_client_address: backend.preserves_client_address,

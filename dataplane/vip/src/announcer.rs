@@ -20,7 +20,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use guideway_plan::floating::{AddressProblem, AddressReport, Assignment};
+use guideway_plan::floating::{AddressProblem, AddressReport, Assignment, MoveReason, Yield};
 use guideway_plan::{Incarnation, NodeId};
 use rustix::event::{EventfdFlags, eventfd};
 
@@ -101,6 +101,12 @@ pub struct Peers {
     pub heard: BTreeSet<NodeId>,
     /// Whether the node has no leader, and leaves its addresses to a peer that has one.
     pub is_cut_off: bool,
+    /// The peers that are heard, have a leader, and take addresses.
+    pub current: BTreeSet<NodeId>,
+    /// Whether the node has stopped applying the log, while such a peer goes on.
+    pub is_stalled: bool,
+    /// The Layer 2 addresses on whose link neither a peer nor another host answers.
+    pub isolated: BTreeSet<IpAddr>,
 }
 
 /// An address on an interface, by index.
@@ -111,7 +117,7 @@ struct Mailbox {
     settings: Settings,
     /// A key that the heartbeat thread has yet to take.
     key: Option<HeartbeatKey>,
-    impaired: Arc<BTreeMap<IpAddr, String>>,
+    impaired: Arc<BTreeMap<IpAddr, Yield>>,
     peer_addresses: Arc<BTreeSet<IpAddr>>,
     has_leader: Option<bool>,
     /// From the heartbeat thread.
@@ -231,9 +237,26 @@ impl Announcer {
     /// Replaces the addresses that another node would serve better, each with the cause. The node hands a Layer 2 address to a standby if
     /// there is one, and withdraws a BGP address. Does not block.
     pub fn set_impaired(&self, addresses: BTreeMap<IpAddr, String>) {
+        let yielded = |cause| Yield {
+            reason: MoveReason::Requested,
+            is_firm: false,
+            message: Some(cause),
+        };
+        self.set_yields(
+            addresses
+                .into_iter()
+                .map(|(address, cause)| (address, yielded(cause)))
+                .collect(),
+        );
+    }
+
+    /// [`Announcer::set_impaired`], with the details of each decision.
+    pub fn set_yields(&self, yields: BTreeMap<IpAddr, Yield>) {
         let mut mailbox = self.shared.mailbox();
-        if *mailbox.impaired != addresses {
-            mailbox.impaired = Arc::new(addresses);
+        if *mailbox.impaired != yields {
+            mailbox.impaired = Arc::new(yields);
+            drop(mailbox);
+            self.shared.wake_heartbeats();
         }
     }
 
@@ -242,8 +265,8 @@ impl Announcer {
         self.shared.mailbox().peer_addresses = Arc::new(addresses);
     }
 
-    /// Sets whether the node has a leader; `None` while it cannot tell. Without one it leaves its addresses to a peer that has one.
-    /// Does not block.
+    /// Sets whether the node has a leader; `None` while it cannot tell. Its heartbeats say so. With `Some(false)` it leaves its addresses
+    /// to a peer that has one, which a caller of [`Announcer::set_yields`] decides for itself. Does not block.
     pub fn set_has_leader(&self, has_leader: Option<bool>) {
         self.shared.mailbox().has_leader = has_leader;
     }

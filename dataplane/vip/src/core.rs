@@ -18,11 +18,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use guideway_plan::floating::{AddressReport, Assignment, MoveReason};
+use guideway_plan::floating::{AddressReport, Assignment, MoveReason, Yield};
 use guideway_plan::{Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 
-use self::address::{Address, Context};
+use self::address::{Address, Context, SILENCE};
 pub use self::heartbeat::{Echo, Heartbeat, Record, Role, Support};
 pub use self::hook::{HookCall, HookTiming};
 use self::pacer::Pacer;
@@ -171,8 +171,32 @@ impl Segment {
     }
 
     /// The peers with which heartbeats pass in both directions, as of the last step.
-    pub(crate) fn heard_peers(&self) -> impl Iterator<Item = NodeId> {
+    #[doc(hidden)]
+    pub fn heard_peers(&self) -> impl Iterator<Item = NodeId> {
         self.live_peers(self.stepped).map(|peer| peer.echo.node)
+    }
+
+    /// Those of them that have a leader and take addresses.
+    #[doc(hidden)]
+    pub fn current_peers(&self) -> impl Iterator<Item = NodeId> {
+        let peers = self.live_peers(self.stepped);
+        (peers.filter(|peer| peer.has_leader && peer.applied.is_some())).map(|peer| peer.echo.node)
+    }
+
+    /// Whether the node has applied nothing for [`STALL`] while a peer is ahead, as of the last step.
+    #[doc(hidden)]
+    pub fn is_stalled(&self) -> bool {
+        self.stalled.is_some_and(|since| self.stepped >= since + STALL)
+    }
+
+    /// Whether neither a peer nor another host has answered lately, as of the last step.
+    #[doc(hidden)]
+    pub fn is_isolated(&self) -> bool {
+        !is_within(self.witness, SILENCE, self.stepped)
+    }
+
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.addresses.keys().copied()
     }
 
     pub(crate) fn has_addresses(&self) -> bool {
@@ -196,7 +220,8 @@ impl Segment {
     }
 
     /// [`Segment::receive`], with whether the sender has a leader.
-    pub(crate) fn receive_with_leader(&mut self, heartbeat: &Heartbeat, has_leader: bool, now: Duration) {
+    #[doc(hidden)]
+    pub fn receive_with_leader(&mut self, heartbeat: &Heartbeat, has_leader: bool, now: Duration) {
         let sender = heartbeat.sender;
         if sender.node == self.node || !self.membership.members.contains(&sender.node) {
             return;
@@ -258,7 +283,16 @@ impl Segment {
     /// The addresses whose traffic this node carries badly. It hands them to any standby, and takes them only if there is none.
     pub fn set_impaired(&mut self, impaired: impl Fn(IpAddr) -> bool) {
         for (ip, address) in &mut self.addresses {
-            address.set_impaired(impaired(*ip));
+            address.set_impaired(impaired(*ip).then_some(MoveReason::Requested), false);
+        }
+    }
+
+    /// [`Segment::set_impaired`], with the reason of each move, and with the addresses that the node gives up even without a standby.
+    #[doc(hidden)]
+    pub fn set_yields(&mut self, yields: &BTreeMap<IpAddr, Yield>) {
+        for (ip, address) in &mut self.addresses {
+            let yielded = yields.get(ip);
+            address.set_impaired(yielded.map(|one| one.reason), yielded.is_some_and(|one| one.is_firm));
         }
     }
 
@@ -412,11 +446,11 @@ impl Segment {
 
     /// Why the node should own nothing.
     fn leaving(&mut self, now: Duration) -> Option<MoveReason> {
-        let has_better_peer = (self.live_peers(now)).any(|peer| peer.has_leader && peer.applied.is_some());
+        let has_better_peer = self.current_peers().next().is_some();
         self.cut_off = (self.is_leader_lost && has_better_peer).then(|| self.cut_off.unwrap_or(now));
         let is_behind = (self.live_peers(now)).any(|peer| peer.applied > Some(self.membership.applied));
         self.stalled = is_behind.then(|| self.stalled.unwrap_or(now));
-        let is_stale = (self.stalled).is_some_and(|since| !self.membership.caught_up || now >= since + STALL);
+        let is_stale = self.is_stalled() || (is_behind && !self.membership.caught_up);
         (self.membership.leaving).or((is_stale || self.is_cut_off()).then_some(MoveReason::OwnerBehind))
     }
 }

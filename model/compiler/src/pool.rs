@@ -81,6 +81,7 @@ impl PoolBuilder<'_> {
         pool.balancing = balancing;
         pool.standby = standby;
         pool.group = group;
+        pool.has_single_writer = shares.iter().any(|share| share.candidates.is_some());
         pool.prepared = prepared;
         pool.past = past;
         let before = self.before.filter(|before| *before.pool == pool);

@@ -4,6 +4,8 @@
 //! time if the result shows the epoch open and the node live. So every lease began before the commit that ended the epoch or marked its
 //! node down, and whoever has seen that commit knows that the lease is over one `leaseDuration` later. Terms play no part in this.
 //!
+//! The same holds for orphaned leases, which began before the edit that took a server from their Backend.
+//!
 //! Nodes compare only durations, never times. The wait is a tenth longer than the lease, which covers clocks whose rates differ by less.
 
 use std::collections::BTreeMap;
@@ -13,9 +15,14 @@ use std::time::{Duration, Instant};
 
 use guideway_model::lease::{WriterLease, WriterLeases};
 use guideway_model::meta::{Timestamp, Uid, UnixMillis};
-use guideway_model::resource::{Backend, SingleWriter, WriterPhase, WriterStatus};
+use guideway_model::resource::{Backend, SingleWriter, SwitchoverStatus, WriterPhase, WriterStatus};
 use guideway_model::state::Applied;
 use guideway_model::{Command, NodeId, ObjectKey, State};
+
+use crate::eligibility::Condition;
+
+/// Renewals count as failed after this long, or after the shortest lease. That leaves time to move an address within five seconds.
+const RENEWAL_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// The leases of one process. Every `now` must be read after the state that comes with it.
 #[derive(Debug)]
@@ -25,8 +32,14 @@ pub struct Leases {
     shared: Instant,
     applied: Applied,
     backends: BTreeMap<ObjectKey, Lease>,
+    /// For each namespace with orphaned leases, the version of their record and when this process first saw it.
+    orphaned: BTreeMap<String, (u64, Instant)>,
     /// The holders that are down or removed.
     absent: BTreeMap<NodeId, Absence>,
+    /// When the last read began that could grant leases.
+    renewed: Option<Instant>,
+    /// Since when some Backend has had `singleWriter`.
+    used_since: Instant,
 }
 
 #[derive(Debug)]
@@ -35,6 +48,8 @@ struct Lease {
     /// When this process first saw that period.
     seen: Instant,
     until: Instant,
+    /// The switchover after its last step, and when this process first saw that.
+    switchover: Option<(SwitchoverStatus, Instant)>,
 }
 
 /// An open epoch, or the vacancy after it.
@@ -62,7 +77,10 @@ impl Leases {
             shared: now,
             applied: Applied::default(),
             backends: BTreeMap::new(),
+            orphaned: BTreeMap::new(),
             absent: BTreeMap::new(),
+            renewed: None,
+            used_since: now,
         }
     }
 
@@ -78,24 +96,49 @@ impl Leases {
             return false;
         }
         let before = std::mem::replace(&mut self.applied, applied.clone());
-        let (mut backends, absent) = (std::mem::take(&mut self.backends), std::mem::take(&mut self.absent));
+        let (state, mut backends) = (&applied.state, std::mem::take(&mut self.backends));
         let had_backends = !backends.is_empty();
-        for (key, backend, writer) in applied.state.single_writers() {
-            let period = Period::of(backend, writer);
-            let lease = backends.remove(key).filter(|lease| lease.period == period);
-            let (seen, until) = (now, now);
-            self.backends
-                .insert(key.clone(), lease.unwrap_or(Lease { period, seen, until }));
-            for node in holders(writer) {
-                let record = applied.state.node(node);
-                if record.is_none_or(|record| !record.live) {
-                    let marked = record.map(|record| record.since);
-                    let known = absent.get(&node).copied().filter(|known| known.marked == marked);
-                    self.absent.insert(node, known.unwrap_or(Absence { marked, seen }));
-                }
+        if !had_backends {
+            (self.renewed, self.used_since) = (None, now);
+        }
+        for (key, backend, writer) in state.single_writers() {
+            let (period, known) = (Period::of(backend, writer), backends.remove(key));
+            let mut lease = known.filter(|lease| lease.period == period).unwrap_or(Lease {
+                period,
+                seen: now,
+                until: now,
+                switchover: None,
+            });
+            if lease.switchover.as_ref().map(|(seen, _)| seen) != writer.switchover.as_ref() {
+                lease.switchover = writer.switchover.clone().map(|switchover| (switchover, now));
+            }
+            self.backends.insert(key.clone(), lease);
+        }
+        let orphaned = state.orphaned_leases().map(|(namespace, leases)| {
+            let known = self
+                .orphaned
+                .get(namespace)
+                .filter(|(serial, _)| *serial == leases.serial);
+            (namespace.to_owned(), known.copied().unwrap_or((leases.serial, now)))
+        });
+        self.orphaned = orphaned.collect();
+        self.follow_absences(state, now);
+        (had_backends || !self.backends.is_empty()) && before.state.revision() != state.revision()
+    }
+
+    fn follow_absences(&mut self, state: &State, now: Instant) {
+        let before = std::mem::take(&mut self.absent);
+        let orphans = state
+            .orphaned_leases()
+            .flat_map(|(_, leases)| leases.holders.iter().copied());
+        for node in (state.single_writers().flat_map(|(.., writer)| holders(writer))).chain(orphans) {
+            let record = state.node(node);
+            if record.is_none_or(|record| !record.live) {
+                let marked = record.map(|record| record.since);
+                let known = before.get(&node).copied().filter(|known| known.marked == marked);
+                self.absent.insert(node, known.unwrap_or(Absence { marked, seen: now }));
             }
         }
-        (had_backends || !self.backends.is_empty()) && before.state.revision() != applied.state.revision()
     }
 
     /// Takes the leases that a linearizable read grants. `asked` is a time before that read began.
@@ -104,6 +147,7 @@ impl Leases {
         if !read.state.node(self.node).is_some_and(|record| record.live) {
             return;
         }
+        self.renewed = self.renewed.max(Some(asked));
         for (key, backend, writer) in read.state.single_writers() {
             let period = Period::of(backend, writer);
             if let (Some(lease), Some(spec)) = (self.backends.get_mut(key), &backend.spec.single_writer)
@@ -117,6 +161,26 @@ impl Leases {
     /// Whether any Backend has `singleWriter`.
     pub fn is_used(&self) -> bool {
         !self.backends.is_empty()
+    }
+
+    /// Whether renewals succeed. They go on between epochs, so this does not depend on there being a writer.
+    pub fn condition(&self, now: Instant) -> Condition {
+        let specs = (self.state().single_writers()).filter_map(|(_, backend, _)| backend.spec.single_writer.as_ref());
+        let Some(shortest) = specs.map(SingleWriter::lease_duration).min() else {
+            return Condition::Good;
+        };
+        let timeout = shortest.min(RENEWAL_TIMEOUT);
+        match now.saturating_duration_since(self.renewed.unwrap_or(self.used_since)) {
+            age if age >= timeout => Condition::Failed,
+            age if age >= timeout / 2 || self.renewed.is_none() => Condition::Doubtful,
+            _ => Condition::Good,
+        }
+    }
+
+    /// Whether [`Leases::releases`] or [`Leases::expiries`] may return more as time passes.
+    pub fn has_timers(&self) -> bool {
+        let is_changing = |writer: &WriterStatus| writer.phase == WriterPhase::Fencing || writer.switchover.is_some();
+        !self.orphaned.is_empty() || self.state().single_writers().any(|(.., writer)| is_changing(writer))
     }
 
     /// Whether an epoch is open for which this process has had no lease yet.
@@ -134,6 +198,7 @@ impl Leases {
                 until: lease.until,
                 admits: writer.switchover.is_none(),
                 hold: (backend.spec.single_writer.as_ref()).map_or(Duration::ZERO, SingleWriter::hold_new_sessions),
+                awaits_first_writer: writer.epoch == 0 && self.state().awaits_first_writer(key),
             };
             all.extend(self.state().routes_of_writer(key).map(|(_, pool)| (pool, lease)));
         }
@@ -158,32 +223,50 @@ impl Leases {
         self.release_where(|node, _, wait| node == self.node && now >= self.shared + wait)
     }
 
-    /// Releases of the leases that have expired by now.
+    /// The leader's commands: releases of the leases that have expired by now, and the ends of abandoned switchovers.
     pub fn expiries(&self, now: Instant) -> Vec<Command> {
-        self.release_where(|node, lease, wait| {
+        let mut commands = self.release_where(|node, seen, wait| {
             let absent = self.absent.get(&node);
-            now >= absent.map_or(lease.seen, |absence| absence.seen.min(lease.seen)) + wait
-        })
+            now >= absent.map_or(seen, |absence| absence.seen.min(seen)) + wait
+        });
+        let abandoned = self.backends.iter().filter_map(|(key, lease)| {
+            let (switchover, seen) = lease.switchover.as_ref()?;
+            (now >= *seen + State::SWITCHOVER_TIMEOUT).then(|| Command::ExpireSwitchover {
+                backend: key.clone(),
+                seen: switchover.clone(),
+            })
+        });
+        commands.extend(abandoned.filter(|command| self.state().check_level(command).is_ok()));
+        commands
     }
 
-    /// `is_over` gets each holder of an epoch that has ended, and the time after which a lease of that epoch is over on any clock.
-    fn release_where(&self, is_over: impl Fn(NodeId, &Lease, Duration) -> bool) -> Vec<Command> {
+    /// `is_over` gets each holder of a lease that must end, the time at which this process learnt so, and the time after which such a
+    /// lease is over on any clock.
+    fn release_where(&self, is_over: impl Fn(NodeId, Instant, Duration) -> bool) -> Vec<Command> {
+        let released = |mut nodes: Vec<NodeId>, seen: Instant, longest_ms: u64| {
+            let longest = Duration::from_millis(longest_ms);
+            nodes.retain(|node| is_over(*node, seen, longest + longest / 10));
+            Some(nodes).filter(|nodes| !nodes.is_empty())
+        };
         let fencing = (self.state().single_writers()).filter(|(_, _, writer)| writer.phase == WriterPhase::Fencing);
-        let commands = fencing.filter_map(|(key, backend, writer)| {
-            let (lease, longest) = (
-                self.backends.get(key)?,
-                Duration::from_millis(writer.longest_lease_milliseconds),
-            );
-            let nodes: Vec<NodeId> =
-                (holders(writer).filter(|node| is_over(*node, lease, longest + longest / 10))).collect();
-            (!nodes.is_empty()).then(|| Command::ReleaseLeases {
+        let of_epochs = fencing.filter_map(|(key, backend, writer)| {
+            let seen = self.backends.get(key)?.seen;
+            Some(Command::ReleaseLeases {
+                nodes: released(holders(writer).collect(), seen, writer.longest_lease_milliseconds)?,
                 backend: key.clone(),
                 uid: backend.metadata.uid.clone(),
                 epoch: writer.epoch,
-                nodes,
             })
         });
-        commands.collect()
+        let orphaned = self.state().orphaned_leases().filter_map(|(namespace, leases)| {
+            let (serial, seen) = *self.orphaned.get(namespace)?;
+            Some(Command::ReleaseOrphanedLeases {
+                nodes: released(leases.holders.iter().copied().collect(), seen, leases.longest_lease_ms)?,
+                namespace: namespace.to_owned(),
+                serial,
+            })
+        });
+        of_epochs.chain(orphaned).collect()
     }
 }
 

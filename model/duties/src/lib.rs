@@ -1,4 +1,4 @@
-//! Reconcilers for each node's pins and leases, and for the leader's tasks.
+//! Reconcilers for each node's pins, leases and addresses, and for the leader's tasks.
 //!
 //! They are pure: they take the state, the desired pins and the time, and return commands, which `node` or the
 //! simulation proposes.
@@ -15,6 +15,7 @@
 //! path knows about steering.
 #![forbid(unsafe_code)]
 
+pub mod eligibility;
 pub mod leader;
 pub mod leases;
 pub mod pins;

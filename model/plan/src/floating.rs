@@ -75,6 +75,17 @@ pub enum BgpState {
 pub const WITHDRAWN: &str =
     "withdrawn, because none of its routes has a healthy endpoint and the pool has withdrawWhenDown";
 
+/// A node's decision to leave an address to others.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Yield {
+    /// The reason of the move.
+    pub reason: MoveReason,
+    /// Whether the node gives the address up, and does not take it, even if it hears no standby. It knows of a better node by other means.
+    pub is_firm: bool,
+    /// The problem to report, once the cause is certain.
+    pub message: Option<String>,
+}
+
 /// One node's tenure of an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ownership {

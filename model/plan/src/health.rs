@@ -28,6 +28,9 @@ pub struct LocalHealth {
     /// The percentage of its weight that the endpoint's agent asks for; 0 drains it. `None` if no agent has said so.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weight_percent: Option<u16>,
+    /// Whether the endpoint is down because the node's probes get no answer, which may be the fault of the node's own network.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unreachable: bool,
 }
 
 #[doc(hidden)]
@@ -67,6 +70,7 @@ impl LocalHealth {
             up,
             reason,
             weight_percent: None,
+            unreachable: false,
         }
     }
 

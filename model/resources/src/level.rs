@@ -49,6 +49,9 @@ pub const REBALANCES: u32 = 8;
 /// Introduced move reports, the cause PortBlocked, and conditions that account for health checks, address families and routes that the
 /// nodes have not evaluated yet.
 pub const REPORTS: u32 = 9;
+/// Introduced one writer for all Backends that share a server, leases that outlive their Backend, switchovers that ignore the wall clock,
+/// the election of writers by the nodes that reach them, and `tls` in a Galera check.
+pub const WRITER_GROUPS: u32 = 10;
 /// Introduced OIDCProviders.
 pub const SINGLE_SIGN_ON: u32 = 8;
 /// Introduced `singleWriter` in a Backend, the Galera health check, and the exclusion of endpoints that a quorum has not elected.

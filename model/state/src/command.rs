@@ -13,7 +13,7 @@ use guideway_resources::meta::{Uid, UnixMillis};
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::probe::CheckTarget;
 use guideway_resources::resource::{
-    AcmeCertificateStatus, AcmeIssuerStatus, Blob, MoveReport, PlacementStatus, RebalanceStatus,
+    AcmeCertificateStatus, AcmeIssuerStatus, Blob, MoveReport, PlacementStatus, RebalanceStatus, SwitchoverStatus,
 };
 use serde::{Deserialize, Serialize};
 
@@ -352,6 +352,22 @@ pub enum Command {
     SetTimeBack {
         /// The time on which a majority of the clocks agrees. One that is not before the state's time changes nothing.
         to: UnixMillis,
+    },
+    /// Records that these nodes hold none of a namespace's orphaned leases any more. Needs cluster level 10.
+    ReleaseOrphanedLeases {
+        /// The namespace.
+        namespace: String,
+        /// The version of its record. With another, nothing changes.
+        serial: u64,
+        /// The nodes.
+        nodes: Vec<NodeId>,
+    },
+    /// Abandons a switchover that the leader has seen no step of for some seconds. Needs cluster level 10.
+    ExpireSwitchover {
+        /// The Backend.
+        backend: ObjectKey,
+        /// The switchover as the leader saw it. After a later step, nothing changes.
+        seen: SwitchoverStatus,
     },
 }
 

@@ -70,10 +70,11 @@ pub use self::apply::{BUILT_IN_CLASS, DEFAULT_NAMESPACE};
 pub use self::changes::{Change, ChangeKind, ChangesExpired};
 pub use self::events::{Event, Happening, Renaming, Sighting};
 pub use self::failback::DueFailback;
-pub use self::health::{Verdict, Vote};
+pub use self::health::{FirstCheck, Verdict, Vote};
 pub use self::join_tokens::JoinTokenRecord;
 pub use self::rebalances::{RebalanceEvent, RebalancedPool};
 pub use self::snapshot::SnapshotDecodeError;
+pub use self::writers::OrphanedLeases;
 pub use guideway_resources::resource::CONTROLLER_NAME;
 
 /// The replicated state. Cloning is O(1), and the cost of a command is proportional to what it changes.
@@ -97,6 +98,10 @@ pub struct State {
     held_back: OrdSet<HeldBack>,
     /// Earlier versions of Secrets and ConfigMaps that stay in force because the current ones are unusable.
     last_good: OrdMap<Input, Object>,
+    /// By namespace.
+    orphaned_leases: OrdMap<String, OrphanedLeases>,
+    /// Set only while a group of commands is executed, whose intermediate states must open no epoch.
+    defers_epochs: bool,
     names: Names,
     pools: Pools,
     generations: Generations,

@@ -93,7 +93,7 @@ pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal, WireError> {
 }
 
 /// The names of the commands, as the wire has them.
-const COMMANDS: [&str; 43] = [
+const COMMANDS: [&str; 45] = [
     "InitCluster",
     "Create",
     "Replace",
@@ -137,6 +137,8 @@ const COMMANDS: [&str; 43] = [
     "Switchover",
     "ReportMoves",
     "SetTimeBack",
+    "ReleaseOrphanedLeases",
+    "ExpireSwitchover",
 ];
 
 fn explain(json: &[u8], error: &serde_json::Error) -> WireError {
@@ -250,11 +252,7 @@ mod tests {
             body: Vec::new(),
             ..HttpProbe::default()
         });
-        let down = LocalHealth {
-            up: false,
-            reason: "connection refused".to_owned(),
-            weight_percent: None,
-        };
+        let down = LocalHealth::new(false, "connection refused".to_owned());
         vec![(watched(send_expect), Some(down)), (watched(http), None)]
     }
 
@@ -476,6 +474,20 @@ mod tests {
             },
             Command::SetTimeBack {
                 to: UnixMillis(1_700_000_000_000),
+            },
+            Command::ReleaseOrphanedLeases {
+                namespace: "default".to_owned(),
+                serial: 7,
+                nodes: vec![node],
+            },
+            Command::ExpireSwitchover {
+                backend: guideway_resources::name::Name::new("default", "db").key(Kind::Backend),
+                seen: guideway_resources::resource::SwitchoverStatus {
+                    name: "s".to_owned(),
+                    phase: guideway_resources::resource::SwitchoverPhase::Fenced,
+                    to: None,
+                    expires: UnixMillis(1_700_000_000_000).into(),
+                },
             },
         ]
     }

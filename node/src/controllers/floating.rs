@@ -95,11 +95,17 @@ impl Floating {
             stop,
             key_rotation::update_heartbeats(keyrings, Arc::clone(&announcer)),
         ));
-        let data_path = sources.data_path.clone();
-        if !consensus.is_witness() {
-            let follow = eligibility::follow(consensus.clone(), data_path, Arc::clone(&announcer), view.clone());
-            tasks.spawn(until(stop, follow));
-        }
+        let stopping = watch::Sender::new(false);
+        let eligibility = eligibility::EligibilityTask {
+            consensus: consensus.clone(),
+            data_path: sources.data_path.clone(),
+            announcer: Arc::clone(&announcer),
+            readiness: sources.readiness.clone(),
+            views: view.clone(),
+            stopping: stopping.subscribe(),
+            is_upgrade,
+        };
+        tasks.spawn(until(stop, eligibility.run()));
         let (bgp_publisher, bgp_states) = watch::channel(bgp_sessions::BgpStates::new());
         let (data_path, daemon) = (sources.data_path.clone(), sources.bgp_daemon.clone());
         tasks.spawn(until(
@@ -111,7 +117,6 @@ impl Floating {
             stop,
             hooks::follow(hooks, name, Arc::clone(&announcer), view.clone()),
         ));
-        let stopping = watch::Sender::new(false);
         let reporter = NodeMetrics::address_reports(&consensus);
         tasks.spawn(until(
             stop,
@@ -123,7 +128,7 @@ impl Floating {
         ));
         tasks.spawn(until(
             stop,
-            settings::follow(sources, Arc::clone(&announcer), is_upgrade, stopping.subscribe()),
+            settings::follow(sources, Arc::clone(&announcer), stopping.subscribe()),
         ));
         Ok(Floating {
             announcer,

@@ -1,4 +1,4 @@
-//! Renews and releases this node's leases on single writers, and on the leader releases those that have expired.
+//! Renews and releases this node's leases on single writers, and on the leader ends expired leases and abandoned switchovers.
 //!
 //! One task runs the loops below, which idle while no Backend has `singleWriter`. It is a server, because the sessions of a node that is
 //! shutting down still need their leases.
@@ -13,7 +13,6 @@ use futures_util::stream::FuturesUnordered;
 use guideway_consensus::Consensus;
 use guideway_model::Command;
 use guideway_model::node::Role;
-use guideway_model::resource::WriterPhase;
 use tokio::sync::Notify;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
@@ -26,7 +25,7 @@ const RENEW_INTERVAL: Duration = Duration::from_millis(250);
 /// Reads overlap, so that one that waits for a lost leader does not delay the next. Beyond this many, a renewal is skipped.
 const MAX_READS: usize = 32;
 
-/// How often releases are looked for while an epoch is ending.
+/// How often releases are looked for while an epoch is ending or a switchover runs.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(50);
 
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -67,12 +66,15 @@ async fn renew(consensus: &Consensus, data_path: &DataPath, changed: &Notify) {
                 // Without renewals, the data paths still end the waits whose time is up.
                 reads.len() > 1 && publisher.update(|_| true)
             }
-            Some((asked, read)) = reads.next() => publisher.update(|leases| {
-                if let Ok(read) = &read {
-                    leases.renew(asked, read, Instant::now());
-                }
-                true
-            }),
+            Some((asked, read)) = reads.next() => {
+                publisher.set_read_error(read.as_ref().err().map(ToString::to_string));
+                publisher.update(|leases| {
+                    if let Ok(read) = &read {
+                        leases.renew(asked, read, Instant::now());
+                    }
+                    true
+                })
+            }
         };
         if is_published {
             changed.notify_one();
@@ -102,14 +104,14 @@ async fn release(consensus: &Consensus, data_path: &DataPath) {
         if !is_fenced {
             commands.clear();
         }
-        let is_fencing = (state.single_writers()).any(|(_, _, writer)| writer.phase == WriterPhase::Fencing);
-        if is_fencing && consensus.status().role == Role::Leader {
+        let has_timers = publisher.leases().has_timers();
+        if has_timers && consensus.status().role == Role::Leader {
             commands.extend(publisher.leases().expiries(Instant::now()));
         }
         join_all(commands.into_iter().map(|command| propose(consensus, command))).await;
         tokio::select! {
             result = applied.changed() => if result.is_err() { return },
-            () = sleep(RELEASE_INTERVAL), if is_fencing || !is_fenced => {}
+            () = sleep(RELEASE_INTERVAL), if has_timers || !is_fenced => {}
         }
     }
 }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use guideway_admin::control::{DelegatedLease, LeaseRequest};
 use guideway_dataplane::LeaseTable;
+use guideway_duties::eligibility::Condition;
 use guideway_duties::leases::Leases;
 use guideway_model::lease::WriterLease;
 use guideway_model::state::Applied;
@@ -16,6 +17,8 @@ use super::forwarding::Forwarding;
 #[derive(Clone)]
 pub(crate) struct LeasePublisher {
     leases: Arc<Mutex<Leases>>,
+    /// Why the last read that has ended failed, if it did.
+    read_error: Arc<Mutex<Option<String>>>,
     table: LeaseTable,
     forwarding: Arc<Forwarding>,
 }
@@ -25,6 +28,7 @@ impl LeasePublisher {
     pub(super) fn new(node: NodeId, table: LeaseTable, forwarding: Arc<Forwarding>) -> LeasePublisher {
         LeasePublisher {
             leases: Arc::new(Mutex::new(Leases::new(node, Instant::now()))),
+            read_error: Arc::default(),
             table,
             forwarding,
         }
@@ -32,6 +36,23 @@ impl LeasePublisher {
 
     pub(crate) fn leases(&self) -> MutexGuard<'_, Leases> {
         self.leases.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set_read_error(&self, error: Option<String>) {
+        *self.read_error.lock().unwrap_or_else(PoisonError::into_inner) = error;
+    }
+
+    /// The reason and message of a host problem, while renewals fail.
+    pub(crate) fn problem(&self) -> Option<(String, String)> {
+        (self.leases().condition(Instant::now()) == Condition::Failed).then(|| {
+            let error = self.read_error.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let cause = error.unwrap_or_else(|| "its reads from a quorum are too slow, or the leader does not reach it".to_owned());
+            let message = format!(
+                "it cannot renew its leases, and so passes nothing to single writers: {cause}; check its disk, and its connections \
+                 to and from the other members' peer.listen ports"
+            );
+            ("LeaseRenewalFailing".to_owned(), message)
+        })
     }
 
     /// Changes the leases, and gives them to the proxy if `change` returns true.
@@ -81,6 +102,7 @@ impl LeasePublisher {
                 until: expired.map_or(asked + lease.remaining, |old| old.until.min(asked)),
                 admits: false,
                 hold: Duration::ZERO,
+                awaits_first_writer: false,
             };
             (lease.pool, adopted)
         };

@@ -28,6 +28,7 @@ impl Limits {
     pub(super) async fn acquire(&self, request: &RpcRequest) -> Option<SemaphorePermit<'_>> {
         let permits = match request {
             RpcRequest::AddressFaults
+            | RpcRequest::AddressFaultsOf(_)
             | RpcRequest::AddressUse(_)
             | RpcRequest::Count { .. }
             | RpcRequest::AcmeChallenges(_)

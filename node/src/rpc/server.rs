@@ -97,7 +97,8 @@ impl RpcServer {
                 Ok(RpcRequest::Deeds) => Some(encode(&RpcResponse::Deeds(server.user_events.kept()))),
                 Ok(RpcRequest::AddressFaults) => server
                     .data_path()
-                    .map(|path| encode(&RpcResponse::AddressFaults(path.address_faults()))),
+                    .map(|path| encode(&RpcResponse::AddressFaults(path.offer()))),
+                Ok(RpcRequest::AddressFaultsOf(node)) => server.relay_offer(node).await,
                 Ok(RpcRequest::RebalanceClose { rebalance, closes }) => match server.data_path() {
                     Some(path) => Some(encode(&RpcResponse::RebalanceClosed(
                         rebalance::close(path, &rebalance, closes).await,
@@ -142,6 +143,11 @@ impl RpcServer {
         let read = tokio::task::spawn_blocking(move || audit.newest(&query)).await.ok()?;
         let lines = read.inspect_err(|error| tracing::warn!(%error, "failed to read the audit log"));
         Some(encode(&RpcResponse::AuditLines(lines.ok()?)))
+    }
+
+    async fn relay_offer(&self, node: guideway_model::NodeId) -> Option<Bytes> {
+        let offer = self.data_path()?.relay_offer(node).await?;
+        Some(encode(&RpcResponse::AddressFaults(offer)))
     }
 
     async fn address_use(&self, captured: BTreeSet<IpAddr>) -> Option<Bytes> {
@@ -219,6 +225,7 @@ impl RpcServer {
             | RpcRequest::AuditLines(_)
             | RpcRequest::Diagnostics
             | RpcRequest::AddressFaults
+            | RpcRequest::AddressFaultsOf(_)
             | RpcRequest::AddressUse(_)
             | RpcRequest::Rollout(_) => None,
             RpcRequest::Met(watched) => Some(RpcResponse::Met(self.probe_status(data_plane, &watched)?)),

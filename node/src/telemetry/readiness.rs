@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use guideway_api::ports::ReadinessCheck;
+use guideway_duties::eligibility::Fault;
 use guideway_model::node::SocketKey;
 use metrics::Gauge;
 
@@ -18,7 +19,7 @@ struct Inner {
     progress: Mutex<Progress>,
     draining: AtomicBool,
     isolated: AtomicBool,
-    leader: Mutex<Leader>,
+    fitness: Mutex<Fitness>,
     /// A summary of the failing health checks; empty if none fails.
     failing: Mutex<String>,
     /// Names the listeners' ports that cannot be bound; empty if there are none.
@@ -37,32 +38,43 @@ struct Progress {
     active_plan: Option<u64>,
 }
 
-/// What the node knows of the leader.
-#[derive(Clone, Copy, Default)]
-struct Leader {
-    is_lost: bool,
-    /// Whether a peer has one, by its ping responses and by its failover heartbeats.
-    is_reported: bool,
-    is_heard: bool,
+/// How well the node serves, beside its peers.
+#[derive(Clone, Default)]
+struct Fitness {
+    is_leader_lost: bool,
+    /// The fault for which another node serves better. With a fault that all share, all stay ready: an upstream load balancer would
+    /// otherwise stop all traffic.
+    handicap: Option<Fault>,
     /// The worst fault of this node's disk or clock.
     fault: Option<&'static str>,
 }
 
-impl Leader {
-    /// If no node has a leader, all stay ready: an upstream load balancer would otherwise stop all traffic.
-    fn check(self) -> Result<String, String> {
-        match (self.is_lost, self.is_reported || self.is_heard) {
-            (false, _) => Ok(String::new()),
-            (true, false) => Ok("no quorum; this node serves its last configuration".to_owned()),
-            (true, true) => {
-                let cause = self.fault.unwrap_or("check its peer.listen port");
-                Err(format!("another node has a leader, and this one has none; {cause}"))
-            }
+impl Fitness {
+    fn leader(&self) -> Result<String, String> {
+        if self.handicap == Some(Fault::NoLeader) {
+            let cause = self.fault.unwrap_or("check its peer.listen port");
+            return Err(format!("another node has a leader, and this one has none; {cause}"));
+        }
+        let remark = "no quorum; this node serves its last configuration";
+        Ok(if self.is_leader_lost {
+            remark.to_owned()
+        } else {
+            String::new()
+        })
+    }
+
+    fn eligible(&self) -> Result<String, String> {
+        match &self.handicap {
+            None | Some(Fault::NoLeader) => Ok(String::new()),
+            Some(fault) => Err(format!(
+                "another node serves better than this one, because {}; `guideway status` has the details",
+                fault.summary()
+            )),
         }
     }
 
     /// A node with such a fault still serves, and all nodes may have it at once.
-    fn host(self) -> String {
+    fn host(&self) -> String {
         self.fault
             .map(|fault| format!("{fault}; `guideway status` has the details"))
             .unwrap_or_default()
@@ -90,7 +102,7 @@ impl Readiness {
                 progress: Mutex::default(),
                 draining: AtomicBool::new(false),
                 isolated: AtomicBool::new(false),
-                leader: Mutex::default(),
+                fitness: Mutex::default(),
                 failing: Mutex::default(),
                 unbound: Mutex::default(),
                 stopping: AtomicBool::new(false),
@@ -130,23 +142,20 @@ impl Readiness {
         self.set(&self.inner.isolated, isolated);
     }
 
-    /// Sets whether the node has lost its leader, and whether a peer reports to have one.
-    pub(crate) fn leader_lost(&self, is_lost: bool, peer_has_leader: bool) {
-        self.update(|| {
-            let mut leader = self.leader();
-            (leader.is_lost, leader.is_reported) = (is_lost, peer_has_leader);
-        });
+    /// Sets whether the node has lost its leader. That alone does not affect readiness.
+    pub(crate) fn leader_lost(&self, is_lost: bool) {
+        self.fitness().is_leader_lost = is_lost;
     }
 
     /// Sets the worst fault of this node's disk or clock. It is public.
     pub(crate) fn fault(&self, fault: Option<&'static str>) {
-        self.leader().fault = fault;
+        self.fitness().fault = fault;
     }
 
-    /// Sets whether the node leaves its floating addresses to a peer that has a leader.
-    pub(crate) fn cut_off(&self, is_cut_off: bool) {
-        if self.leader().is_heard != is_cut_off {
-            self.update(|| self.leader().is_heard = is_cut_off);
+    /// Sets the fault for which another node serves better than this one.
+    pub(crate) fn set_handicap(&self, handicap: Option<Fault>) {
+        if self.fitness().handicap != handicap {
+            self.update(|| self.fitness().handicap = handicap);
         }
     }
 
@@ -185,7 +194,7 @@ impl Readiness {
                 Err(missing.to_owned())
             },
         };
-        let (inner, progress, leader) = (&self.inner, *self.progress(), *self.leader());
+        let (inner, progress, fitness) = (&self.inner, *self.progress(), self.fitness().clone());
         vec![
             check(
                 "caught-up",
@@ -207,7 +216,11 @@ impl Readiness {
             },
             ReadinessCheck {
                 name: "leader",
-                result: leader.check(),
+                result: fitness.leader(),
+            },
+            ReadinessCheck {
+                name: "eligible",
+                result: fitness.eligible(),
             },
             check(
                 "not-stopping",
@@ -216,7 +229,7 @@ impl Readiness {
             ),
             ReadinessCheck {
                 name: "host",
-                result: Ok(leader.host()),
+                result: Ok(fitness.host()),
             },
             ReadinessCheck {
                 name: ReadinessCheck::LISTENERS,
@@ -245,8 +258,8 @@ impl Readiness {
         self.inner.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn leader(&self) -> MutexGuard<'_, Leader> {
-        self.inner.leader.lock().unwrap_or_else(PoisonError::into_inner)
+    fn fitness(&self) -> MutexGuard<'_, Fitness> {
+        self.inner.fitness.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn set(&self, flag: &AtomicBool, value: bool) {
@@ -297,14 +310,16 @@ mod tests {
         assert_eq!(failing(&readiness), ["reaches-endpoints"]);
         assert!(told(&readiness).is_err_and(|told| told.ends_with("TCP: 1 of 2")));
         readiness.isolated(false);
-        readiness.leader_lost(true, false);
+        readiness.leader_lost(true);
         assert_eq!(failing(&readiness), [""; 0]);
-        readiness.leader_lost(true, true);
+        readiness.set_handicap(Some(Fault::NoLeader));
         assert_eq!(failing(&readiness), ["leader"]);
         readiness.fault(Some("its store has failed"));
         let cause = readiness.checks()[4].result.clone();
         assert!(cause.is_err_and(|cause| cause.ends_with("none; its store has failed")));
-        readiness.leader_lost(false, false);
+        readiness.set_handicap(Some(Fault::NoLease));
+        assert_eq!(failing(&readiness), ["eligible"]);
+        readiness.set_handicap(None);
         readiness.stopping();
         assert_eq!(failing(&readiness), ["not-stopping"]);
     }

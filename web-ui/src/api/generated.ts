@@ -2138,8 +2138,8 @@ export interface components {
             /** @description Settings for type UDP. */
             udp?: components["schemas"]["dev.guideway.v1alpha1.UdpActiveHealthCheck"];
             /**
-             * @description Settings for type TLS. With TCP, HTTP, GRPC, Redis, MQTT or SMTP, runs the probe over TLS. Without a CA, any certificate is
-             *     accepted.
+             * @description Settings for type TLS. With TCP, HTTP, GRPC, Redis, MQTT, SMTP or Galera, runs the probe over TLS. Without a CA, any
+             *     certificate is accepted.
              */
             tls?: components["schemas"]["dev.guideway.v1alpha1.TlsActiveHealthCheck"];
             /** @description Settings for type DNS. */
@@ -2486,7 +2486,7 @@ export interface components {
             phase: components["schemas"]["dev.guideway.v1alpha1.SwitchoverPhase"];
             /** @description The endpoint that is to be the writer. Default: any but the previous one. */
             to?: string;
-            /** @description When the cluster abandons it, and takes any eligible endpoint. */
+            /** @description About when the cluster abandons it without a further step, and takes any eligible endpoint. */
             expires: components["schemas"]["dev.guideway.v1alpha1.Time"];
         };
         /**
@@ -5832,7 +5832,7 @@ export interface components {
             spec?: {
                 /** @description Name of a Backend with `singleWriter`. */
                 backend?: string;
-                /** @description `Start` holds new connections, and `Fence` closes the writer's. `Finish` lets the next epoch open with the wanted writer, and `Cancel` with any eligible endpoint. A switchover ends five seconds after its last step, so repeat `Fence` meanwhile. */
+                /** @description `Start` holds new connections, and `Fence` closes the writer's. `Finish` lets the next epoch open with the wanted writer, and `Cancel` with any eligible endpoint. A switchover ends five seconds after its last step, so repeat `Fence` or `Finish` meanwhile. */
                 step?: string;
                 /** @description With `Start`, the next writer as `ADDRESS:PORT`. Default: any endpoint but the current writer. */
                 to?: string;
@@ -5882,7 +5882,7 @@ export interface components {
                         to?: string;
                         /**
                          * Format: date-time
-                         * @description When the cluster abandons it, and takes any eligible endpoint.
+                         * @description About when the cluster abandons it without a further step, and takes any eligible endpoint.
                          */
                         expires?: string;
                     };

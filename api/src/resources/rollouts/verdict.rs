@@ -43,6 +43,12 @@ pub(super) fn of_object(
         if problems.iter().any(|problem| problem.reason == serving::ENDPOINTS_DOWN) {
             return Verdict::Pending("waiting for an endpoint to be marked up");
         }
+        if state
+            .writer_of_route(key)
+            .is_some_and(|(_, writer)| writer.endpoint.is_none())
+        {
+            return Verdict::Pending("waiting for a writer");
+        }
     }
     match failures(nodes).find(|finding| !is_known(finding.cause.reason())) {
         Some(finding) => Verdict::Failed(format!("{}: {}", explain(&finding), advice(finding.cause))),

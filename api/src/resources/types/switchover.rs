@@ -13,7 +13,7 @@ pub(crate) struct SwitchoverSpec {
     #[schemars(with = "String")]
     pub(crate) backend: Value,
     /// `Start` holds new connections, and `Fence` closes the writer's. `Finish` lets the next epoch open with the wanted writer, and
-    /// `Cancel` with any eligible endpoint. A switchover ends five seconds after its last step, so repeat `Fence` meanwhile.
+    /// `Cancel` with any eligible endpoint. A switchover ends five seconds after its last step, so repeat `Fence` or `Finish` meanwhile.
     #[schemars(with = "String")]
     pub(crate) step: Value,
     /// With `Start`, the next writer as `ADDRESS:PORT`. Default: any endpoint but the current writer.

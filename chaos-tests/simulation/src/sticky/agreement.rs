@@ -118,11 +118,7 @@ impl Run<'_> {
             namespace: "default".to_owned(),
             name: "r".to_owned(),
         };
-        let health = LocalHealth {
-            up,
-            reason: String::new(),
-            weight_percent: None,
-        };
+        let health = LocalHealth::new(up, String::new());
         let targets = self.world.applied.state.check_targets_of(&route);
         let targets = targets.iter().filter(|target| target.endpoint == endpoint);
         let changes = Vec::from_iter(targets.map(|target| (target.clone(), Some(health.clone()))));

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use aya::maps::MapError;
 use etherparse::TcpOptionElement;
-use guideway_plan::lease::{WriterLease, WriterLeases};
+use guideway_plan::lease::{self, WriterLease, WriterLeases};
 
 use super::services::Service;
 use super::{Engine, Inputs, Running, now};
@@ -44,7 +44,7 @@ impl Engine {
         let Some(running) = self.running.as_mut().filter(|running| running.has_table()) else {
             return;
         };
-        if (before.values().zip(leases.values())).any(|(before, lease)| before.writer != lease.writer) {
+        if !lease::have_same_writers(&before, &leases) {
             running.flows.request_full_sweep();
         }
         self.is_stale |= running.program_leases(&self.inputs).is_err();
@@ -56,11 +56,16 @@ impl Inputs {
         self.writer_leases.get(&service.pool.as_ref()?.number)
     }
 
-    /// Marks a flow whose Backend has got `singleWriter` since it began, and the other way round. Each node marks its own copy.
+    /// Whether new flows of a listener need a lease. The leases change before the plan does, so either is enough.
+    pub(super) fn needs_lease(&self, service: &Service) -> bool {
+        service.pool.as_ref().is_some_and(|pool| pool.has_single_writer) || self.lease_of(service).is_some()
+    }
+
+    /// Marks a flow whose Backend has got `singleWriter` since it began. The mark stays for life. Each node marks its own copy.
     pub(super) fn mark_leased(&self, cell: &Slot, flow: &mut Flow, service: Option<&Service>) {
-        if service.is_some_and(|service| self.lease_of(service).is_some() != flow.mapping.is_leased()) {
-            cell.toggle_leased();
-            flow.mapping.why ^= abi::LEASED;
+        if !flow.mapping.is_leased() && service.is_some_and(|service| self.needs_lease(service)) {
+            cell.set_leased();
+            flow.mapping.why |= abi::LEASED;
         }
     }
 
@@ -73,10 +78,12 @@ impl Inputs {
         let Some((service, lease)) = service.and_then(|service| Some((service, self.lease_of(service)?))) else {
             return self.writer_leases.values().all(|lease| lease.writer != Some(endpoint));
         };
-        lease.writer.is_none_or(|writer| match service.range {
-            Some(_) => writer.ip() != endpoint.ip(),
-            None => writer != endpoint,
-        })
+        lease
+            .writer
+            .map_or(!lease.awaits_first_writer, |writer| match service.range {
+                Some(_) => writer.ip() != endpoint.ip(),
+                None => writer != endpoint,
+            })
     }
 }
 

@@ -326,7 +326,11 @@ fn encode_listener(inputs: &Inputs, service: &Service, pool: &Pool) -> abi::List
         limits: limits.map(|limit| limit.unwrap_or(0)),
         cluster_limits,
         cluster_rates,
-        leased: inputs.lease_of(service).map_or(0, |_| abi::LEASED.into()),
+        leased: if inputs.needs_lease(service) {
+            abi::LEASED.into()
+        } else {
+            0
+        },
         affinity_seconds: service.affinity_seconds(),
         connect_ms: connect_timeout.map_or(0, |timeout| u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX)),
         retry_seconds: retry_timeout.map_or(0, |timeout| u8::try_from(timeout.as_secs()).unwrap_or(u8::MAX)),

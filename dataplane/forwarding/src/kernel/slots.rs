@@ -37,13 +37,13 @@ impl Slot {
     }
 
     /// Inverts the mapping's bit [`LEASED`].
-    pub(crate) fn toggle_leased(&self) {
+    pub(crate) fn set_leased(&self) {
         let bit = Mapping {
             why: LEASED,
             ..Mapping::default()
         };
         for (word, bits) in self.mapping.iter().zip(bytemuck::cast::<_, [u64; 12]>(bit)) {
-            word.fetch_xor(bits, Relaxed);
+            word.fetch_or(bits, Relaxed);
         }
     }
 

@@ -182,6 +182,7 @@ fn connection() -> Connection {
     Connection {
         handshake_difference: None,
         performance: Default::default(),
+        needs_lease: false,
         id: LocalSessionId {
             protocol: Protocol::Tcp,
             seat: 1,

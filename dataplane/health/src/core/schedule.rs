@@ -36,6 +36,8 @@ struct Target {
     namespace: Arc<str>,
     machine: Machine,
     last: Option<Finding>,
+    /// Whether the last failure was [`Found::Unreachable`].
+    is_unreachable: bool,
     stage: Stage,
 }
 
@@ -64,6 +66,8 @@ pub enum Found {
     Passed,
     /// The check failed, for the given reason.
     Failed(String),
+    /// The check failed without an answer from the endpoint's server, for the given reason.
+    Unreachable(String),
     /// A local error prevented the probe. This does not affect the endpoint's status.
     Nothing(String),
 }
@@ -135,6 +139,7 @@ impl Schedule {
                     namespace: namespace.into(),
                     machine: Machine::default(),
                     last: None,
+                    is_unreachable: false,
                     stage: Stage::Waiting(due),
                 };
                 self.slots.enqueue(&target.namespace, due, watched);
@@ -180,6 +185,11 @@ impl Schedule {
         self.slots.due_before(time).map(|(namespace, due)| (&**namespace, due))
     }
 
+    /// Whether a target's last failure was [`Found::Unreachable`].
+    pub(crate) fn is_unreachable(&self, watched: &CheckTarget) -> bool {
+        self.targets.get(watched).is_some_and(|target| target.is_unreachable)
+    }
+
     /// The namespace whose share a target uses.
     pub(crate) fn namespace(&self, watched: &CheckTarget) -> &str {
         self.targets.get(watched).map_or("", |target| &target.namespace)
@@ -199,7 +209,10 @@ impl Schedule {
         let was_new = target.machine.status() == LocalStatus::Unknown;
         let changed = match result {
             Found::Passed => target.machine.on(true, &watched.check),
-            Found::Failed(_) => target.machine.on(false, &watched.check),
+            Found::Failed(_) | Found::Unreachable(_) => {
+                target.is_unreachable = matches!(result, Found::Unreachable(_));
+                target.machine.on(false, &watched.check)
+            }
             Found::Nothing(_) => false,
         };
         target.last = Some(Finding {
@@ -251,10 +264,13 @@ impl Schedule {
             LocalStatus::Down => false,
         };
         let reason = match target.last.as_ref().map(|last| &last.found) {
-            Some(Found::Failed(reason)) if !up => reason.clone(),
-            Some(Found::Failed(_) | Found::Passed | Found::Nothing(_)) | None => String::new(),
+            Some(Found::Failed(reason) | Found::Unreachable(reason)) if !up => reason.clone(),
+            Some(Found::Failed(_) | Found::Unreachable(_) | Found::Passed | Found::Nothing(_)) | None => String::new(),
         };
-        let opinion = LocalHealth::new(up, reason);
+        let opinion = LocalHealth {
+            unreachable: !up && target.is_unreachable,
+            ..LocalHealth::new(up, reason)
+        };
         Some(opinion.bounded())
     }
 

@@ -28,6 +28,15 @@ static SYSTEM: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
 
 /// Connects and completes a handshake.
 pub(super) async fn connect(cx: Context<'_>, probe: &TlsProbe) -> Result<TlsStream<TcpStream>, Failure> {
+    handshake(cx, probe, cx.connect(false).await?).await
+}
+
+/// Completes a handshake on a connection.
+pub(super) async fn handshake(
+    cx: Context<'_>,
+    probe: &TlsProbe,
+    stream: TcpStream,
+) -> Result<TlsStream<TcpStream>, Failure> {
     let target = cx.target;
     let failed = |source| Failure::Tls { target, source };
     let config = config(&probe.trust, cx.credentials.certificate.as_ref());
@@ -40,7 +49,6 @@ pub(super) async fn connect(cx: Context<'_>, probe: &TlsProbe) -> Result<TlsStre
         // An IP address is not sent as SNI (RFC 6066, 3), but the certificate must match it.
         None => ServerName::IpAddress(target.ip().into()),
     };
-    let stream = cx.connect(false).await?;
     let connected = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
     connected.map_err(explained).map_err(failed)
 }

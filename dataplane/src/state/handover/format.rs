@@ -30,7 +30,7 @@ pub(crate) enum Payload {
     /// Followed by any number of [`BufferId`]s, each followed by its bytes.
     Buffers,
     Affinity(Vec<AffinityEntry>),
-    /// Followed by [`Flow::quic`] of every flow, if any has one.
+    /// Followed by [`Flow::quic`] of every flow, and then by [`Profile::needs_lease`] of every profile, as far as any is set.
     Worker(WorkerState),
 }
 
@@ -74,6 +74,9 @@ pub(crate) struct Profile {
     pub(crate) write_stall_timeout: Option<Duration>,
     pub(crate) max_duration: Option<Duration>,
     pub(crate) hears_keepalive: bool,
+    /// It follows the released fields, where earlier releases ignore it.
+    #[serde(skip)]
+    pub(crate) needs_lease: bool,
 }
 
 /// A TCP session.
@@ -231,9 +234,13 @@ impl WorkerState {
     /// Encodes it as a [`Payload::Worker`].
     pub(crate) fn into_payload(mut self) -> Vec<u8> {
         let quic: Vec<_> = self.flows.iter_mut().map(|flow| flow.quic.take()).collect();
+        let leased = Vec::from_iter(self.profiles.iter().map(|profile| profile.needs_lease));
         let mut payload = encode(&Payload::Worker(self));
-        if quic.iter().any(Option::is_some) {
+        if quic.iter().any(Option::is_some) || leased.contains(&true) {
             payload.extend(encode(&quic));
+        }
+        if leased.contains(&true) {
+            payload.extend(encode(&leased));
         }
         payload
     }
@@ -241,7 +248,13 @@ impl WorkerState {
     /// Decodes the bytes that follow its [`Payload::Worker`].
     pub(crate) fn read_trailer(&mut self, trailer: &[u8]) -> postcard::Result<()> {
         if !trailer.is_empty() {
-            let quic: Vec<Option<QuicFlow>> = postcard::from_bytes(trailer)?;
+            let (quic, rest): (Vec<Option<QuicFlow>>, _) = postcard::take_from_bytes(trailer)?;
+            let leased: Vec<bool> = if rest.is_empty() {
+                Vec::new()
+            } else {
+                postcard::from_bytes(rest)?
+            };
+            (self.profiles.iter_mut().zip(leased)).for_each(|(profile, leased)| profile.needs_lease = leased);
             self.flows
                 .iter_mut()
                 .zip(quic)

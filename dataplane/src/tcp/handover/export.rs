@@ -53,7 +53,7 @@ impl Sessions {
                 Rc::as_ptr(&record.session_settings),
             );
             let profile = *profiles.entry(identity).or_insert_with(|| {
-                state.profiles.push(record.profile());
+                state.profiles.push(record.profile(self.leases.covers(record)));
                 state.profiles.len() - 1
             });
             let halves = Side::BOTH.map(|side| {
@@ -141,7 +141,7 @@ impl Record {
         Some((id, &*buffered.bytes))
     }
 
-    fn profile(&self) -> Profile {
+    fn profile(&self, needs_lease: bool) -> Profile {
         let (names, timeouts) = (&self.stats.listener.names, &self.session_settings.timeouts);
         Profile {
             socket: names.socket,
@@ -154,6 +154,7 @@ impl Record {
             write_stall_timeout: timeouts.write_stall,
             max_duration: timeouts.duration,
             hears_keepalive: timeouts.hears_keepalive,
+            needs_lease,
         }
     }
 

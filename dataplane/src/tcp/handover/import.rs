@@ -301,7 +301,9 @@ impl Route {
         };
         if let Some(listener_state) = &listener_state {
             session_settings.pool = listener_state.session_settings.pool;
+            session_settings.needs_lease = listener_state.session_settings.needs_lease;
         }
+        session_settings.needs_lease |= profile.needs_lease;
         session_settings.timeouts.first_byte = profile.first_byte_timeout;
         session_settings.timeouts.idle = profile.idle_timeout;
         session_settings.timeouts.write_stall = profile.write_stall_timeout;

@@ -135,6 +135,7 @@ impl Record {
             bytes: self.stats.bytes,
             has_ended,
             performance: self.stats.performance(self.sockets()),
+            needs_lease: self.session_settings.needs_lease,
         };
         let own: RecordPermits = (self.permit.take(), self.slot.take(), self.affinity_ref.take());
         let mut permits = Some(Box::new(own) as Permits);

@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use guideway_plan::floating::{AddressProblem, AddressReport, Assignment, MoveReason, Ownership, ProblemKind};
+use guideway_plan::floating::{AddressProblem, AddressReport, Assignment, MoveReason, Ownership, ProblemKind, Yield};
 use guideway_plan::resource::Announce;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
@@ -44,7 +44,7 @@ pub(super) struct Heartbeats {
     origin: Instant,
     settings: Settings,
     kernel: Arc<Kernel>,
-    impaired: Arc<BTreeMap<IpAddr, String>>,
+    impaired: Arc<BTreeMap<IpAddr, Yield>>,
     peer_addresses: Arc<BTreeSet<IpAddr>>,
     has_leader: Option<bool>,
     own_macs: Vec<Mac>,
@@ -265,7 +265,7 @@ impl Heartbeats {
             let impairment = self
                 .impaired
                 .get(&address)
-                .map(|cause| problem(ProblemKind::NotListening, cause.clone()));
+                .and_then(|yielded| Some(problem(ProblemKind::NotListening, yielded.message.clone()?)));
             let found = check(host, address, &missing[usize::from(is_layer2)]).and_then(|host| {
                 if is_layer2 {
                     let interface = host.interface_for(address, assignment.interface.as_deref())?;
@@ -309,7 +309,7 @@ impl Heartbeats {
             let core = &mut routed.core;
             core.set_addresses(addresses);
             core.set_installed(|address| kernel.installed.contains(&(LOOPBACK, address)));
-            core.set_impaired(|address| self.impaired.contains_key(&address));
+            core.set_yields(&self.impaired);
             core.set_hook_timing(self.settings.hooks.timing);
             routed
         });
@@ -319,7 +319,7 @@ impl Heartbeats {
             link.core.set_addresses(placed.remove(key).unwrap_or_default());
             link.core
                 .set_installed(|address| kernel.installed.contains(&(*index, address)));
-            link.core.set_impaired(|address| self.impaired.contains_key(&address));
+            link.core.set_yields(&self.impaired);
             let peers = self.peer_addresses.iter().copied();
             let peers = peers.filter(|peer| peer.is_ipv4() == *is_ipv4 && host.is_on_link(*index, *peer));
             link.unicast
@@ -362,6 +362,11 @@ impl Heartbeats {
         let peers = Peers {
             heard: self.cores().flat_map(|(_, core)| core.heard_peers()).collect(),
             is_cut_off: self.cores().any(|(_, core)| core.is_cut_off()),
+            current: self.cores().flat_map(|(_, core)| core.current_peers()).collect(),
+            is_stalled: self.cores().any(|(_, core)| core.is_stalled()),
+            isolated: (self.links.values().filter(|link| link.core.is_isolated()))
+                .flat_map(|link| link.core.addresses())
+                .collect(),
         };
         if self.settings.membership.leaving.is_none() && !peers.is_cut_off {
             let until = Some(Instant::now() + LEASE / 2);

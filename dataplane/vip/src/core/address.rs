@@ -6,7 +6,8 @@
 //!  Idle ─────────────────────────────────────────▶ Acquiring ─────────────────▶ Owning
 //!   ▲ ▲                                                │ outranked                │ │ the successor owns it
 //!   │ └────────────────────────────────────────────────┴──────────────────────────┘ ▼
-//!   │                 outranked; or, without a majority, answered or isolated    Lingering
+//!   │                 outranked or withdrawn; or, without a majority,            Lingering
+//!   │                 answered or isolated                                          │
 //!   └───────────────────────────────────────────────────────────────────────────────┘
 //! ```
 
@@ -37,7 +38,7 @@ const STAGGER: u32 = 4;
 /// Time between probes that are expected to change nothing.
 const SLOW_PROBE: Duration = Duration::from_millis(500);
 /// How long an owner without a majority keeps an address while no host answers it; also how long a conflict is remembered.
-const SILENCE: Duration = Duration::from_millis(1500);
+pub(super) const SILENCE: Duration = Duration::from_millis(1500);
 /// How long the previous owner keeps an address after a handover, to deliver replies and to reset its connections.
 const LINGER: Duration = Duration::from_millis(300);
 /// How long a lost owner is still reported, so that a failover does not show as an outage in conditions.
@@ -100,7 +101,10 @@ enum Deferred {
 pub(super) struct Address {
     assignment: Assignment,
     able: bool,
-    impaired: bool,
+    /// Why the node hands the address to any standby, if it does.
+    impaired: Option<MoveReason>,
+    /// Whether it also lets go without a standby.
+    is_withdrawn: bool,
     /// As of the last step.
     deferred: Option<Deferred>,
     installed: bool,
@@ -131,7 +135,8 @@ impl Address {
         Address {
             assignment,
             able: false,
-            impaired: false,
+            impaired: None,
+            is_withdrawn: false,
             deferred: None,
             installed: false,
             phase: Phase::Idle,
@@ -192,8 +197,8 @@ impl Address {
         self.installed = installed;
     }
 
-    pub(super) fn set_impaired(&mut self, impaired: bool) {
-        self.impaired = impaired;
+    pub(super) fn set_impaired(&mut self, impaired: Option<MoveReason>, is_withdrawn: bool) {
+        (self.impaired, self.is_withdrawn) = (impaired, is_withdrawn);
     }
 
     pub(super) fn is_announced(&self) -> bool {
@@ -314,11 +319,11 @@ impl Address {
     }
 
     fn is_impaired(&self) -> bool {
-        self.impaired || self.provider.hold_down.is_some()
+        self.impaired.is_some() || self.provider.hold_down.is_some()
     }
 
     fn is_eligible(&self, context: &Context<'_>) -> bool {
-        self.able && context.leaving.is_none()
+        self.able && !self.is_withdrawn && context.leaving.is_none()
     }
 
     /// The records of peers with which heartbeats pass in both directions.
@@ -532,7 +537,11 @@ impl Address {
             return self.enter(handover.map_or(Phase::Idle, |_| Phase::Lingering { until }));
         }
         let is_alone = self.acknowledged < now;
-        if !self.installed || (is_alone && !self.has_hook() && self.must_yield(tenure, since, context)) {
+        let (is_rivalled, handover) = (
+            is_alone && !self.has_hook() && self.must_yield(tenure, since, context),
+            self.handover(context),
+        );
+        if !self.installed || is_rivalled || (self.is_withdrawn && handover.is_none()) {
             self.last_owner = None;
             return self.enter(Phase::Idle);
         }
@@ -544,13 +553,13 @@ impl Address {
         self.phase = Phase::Owning {
             tenure,
             since,
-            handover: self.handover(context),
+            handover,
         };
     }
 
     /// The node that should take over now, and why.
     fn handover(&self, context: &Context<'_>) -> Option<(NodeId, MoveReason)> {
-        let leaving = context.leaving.or(self.is_impaired().then_some(MoveReason::Requested));
+        let leaving = (context.leaving.or(self.impaired)).or(self.is_impaired().then_some(MoveReason::Requested));
         let is_placed = !self.assignment.placement.is_empty();
         match (
             self.assignment.move_to.filter(|to| self.can_take(*to, context)),

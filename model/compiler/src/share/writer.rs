@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use guideway_maglev::Target;
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::name::Name;
 use guideway_resources::object::ObjectKey;
 use guideway_resources::probe::{Exclusion, Probe};
@@ -28,8 +29,10 @@ pub struct Candidates {
 /// Leaves only the writer among the targets. The others are draining, so that they are checked and take no session.
 pub(super) fn restrict(state: &dyn CompilerView, route: &AnyRoute<'_>, backend: &Backend, share: &mut Share) {
     share.health.iter_mut().for_each(start_down);
-    if let Some(health) = &share.health {
+    if let Some(health) = &mut share.health {
         Arc::make_mut(&mut share.upstream).check = Some(Arc::clone(&health.check));
+        // The end of its epoch closes a writer's sessions. A new check, under which it begins down, must not.
+        health.closes &= state.level() < level::WRITER_GROUPS;
     }
     share.candidates = Some(candidates(state, route, backend, share));
     let writer = backend.status.writer.as_ref().and_then(|writer| writer.endpoint);

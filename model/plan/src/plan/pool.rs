@@ -52,6 +52,8 @@ pub struct Pool {
     pub standby: Option<Box<Standby>>,
     /// Its affinity group, if it is in one.
     pub group: Option<Box<AffinityGroup>>,
+    /// Whether it leads to a Backend with `singleWriter`. Its sessions then need a lease for as long as they live.
+    pub has_single_writer: bool,
     /// The index of each endpoint in `entries`.
     pub(super) places: BTreeMap<SocketAddr, u16>,
 }
@@ -123,6 +125,7 @@ impl Pool {
             balancing: Balancing::default(),
             standby: None,
             group: None,
+            has_single_writer: false,
             places: BTreeMap::new(),
         };
         pool.indexed()

@@ -135,8 +135,8 @@ pub struct ActiveHealthCheck {
     /// Settings for type UDP.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub udp: Option<UdpActiveHealthCheck>,
-    /// Settings for type TLS. With TCP, HTTP, GRPC, Redis, MQTT or SMTP, runs the probe over TLS. Without a CA, any certificate is
-    /// accepted.
+    /// Settings for type TLS. With TCP, HTTP, GRPC, Redis, MQTT, SMTP or Galera, runs the probe over TLS. Without a CA, any
+    /// certificate is accepted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsActiveHealthCheck>,
     /// Settings for type DNS.

@@ -85,7 +85,7 @@ pub struct SwitchoverStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub to: Option<SocketAddr>,
-    /// When the cluster abandons it, and takes any eligible endpoint.
+    /// About when the cluster abandons it without a further step, and takes any eligible endpoint.
     pub expires: Timestamp,
 }
 

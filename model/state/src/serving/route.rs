@@ -12,7 +12,7 @@ use guideway_resources::kind::Kind;
 use guideway_resources::meta::{Condition, ConditionStatus, UnixMillis};
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
-use guideway_resources::resource::{AnyRoute, CONTROLLER_NAME};
+use guideway_resources::resource::{AnyRoute, CONTROLLER_NAME, WriterStatus};
 use guideway_resources::settings::ForwardingMode;
 use guideway_status::backend_traffic;
 use guideway_status::condition::{HEALTHY, PROGRAMMED, RESOLVED_REFS, SUPERSEDED, SURVIVES_NODE_LOSS};
@@ -22,7 +22,7 @@ use guideway_status::view::StateView;
 
 use super::{ENDPOINTS_DOWN, Problem, certificates, frontends};
 use crate::history::Frontend;
-use crate::state::State;
+use crate::state::{FirstCheck, State};
 
 /// The problems of a route at the time of the last write, one for each reason, the worst first.
 pub fn route_problems(state: &State, key: &ObjectKey) -> Vec<Problem> {
@@ -66,6 +66,10 @@ pub fn pending_step(state: &State, key: &ObjectKey) -> Option<String> {
         && route_problems(state, key).iter().all(|problem| problem.is_observed)
     {
         return Some(probing.message.clone());
+    }
+    let writer = state.writer_of_route(key).and_then(|(_, writer)| writer.endpoint);
+    if let Some((FirstCheck::Pending, _)) = writer.and_then(|writer| state.first_check_of(key, writer)) {
+        return Some("waiting for the first health check of the writer".to_owned());
     }
     if is_resolving(state, &route) {
         return Some("waiting for the DNS names of its endpoints".to_owned());
@@ -179,13 +183,24 @@ fn is_unreachable(state: &State, frontend: &Frontend) -> bool {
 }
 
 fn of_pool(state: &State, key: &ObjectKey, route: &AnyRoute<'_>) -> Option<Problem> {
-    if let Some((backend, writer)) = state.writer_of_route(key)
-        && let Some(vacancy) = writer.vacancy()
-    {
-        return Some(Problem {
-            is_observed: true,
-            ..Problem::down("NoWriter", format!("{backend} has no writer: {vacancy}"))
-        });
+    if let Some((backend, writer)) = state.writer_of_route(key) {
+        match writer
+            .endpoint
+            .and_then(|endpoint| Some((endpoint, state.first_check_of(key, endpoint)?)))
+        {
+            Some((_, (FirstCheck::Pending, _))) => return None,
+            Some((endpoint, (FirstCheck::Failing, failure))) => {
+                let message = format!(
+                    "the writer {endpoint} of {backend} fails this route's health check: {failure}; correct the check, because the \
+                     next writer must pass those of all routes"
+                );
+                return Some(Problem::degraded("WriterFailsCheck", message));
+            }
+            None => {}
+        }
+        if let Some(problem) = of_writer(state, &backend, writer) {
+            return Some(problem);
+        }
     }
     let targets = state.pool(key).map_or(&[][..], |pool| pool.wanted());
     let down = state.down_endpoints(key);
@@ -216,6 +231,33 @@ fn of_pool(state: &State, key: &ObjectKey, route: &AnyRoute<'_>) -> Option<Probl
             "no endpoint takes new sessions; check its backends, their weights and the Drains",
         )),
     }
+}
+
+fn of_writer(state: &State, key: &ObjectKey, writer: &WriterStatus) -> Option<Problem> {
+    let observed = |problem| Problem {
+        is_observed: true,
+        ..problem
+    };
+    if let Some(vacancy) = writer.vacancy() {
+        return Some(observed(Problem::down(
+            "NoWriter",
+            format!("{key} has no writer: {vacancy}"),
+        )));
+    }
+    let Some(Object::Backend(backend)) = state.get(key) else {
+        return None;
+    };
+    let has_other_writer = |(other, _): &(ObjectKey, SocketAddr)| match state.get(other) {
+        Some(Object::Backend(other)) => {
+            (other.status.writer.iter()).any(|other| other.endpoint.is_some() && other.endpoint != writer.endpoint)
+        }
+        _ => false,
+    };
+    let (_, server) = state.writers_of_same_servers(backend).find(has_other_writer)?;
+    let message = format!(
+        "{key} shares the server {server} with another Backend, which has another writer; use one Backend for both"
+    );
+    Some(observed(Problem::degraded("WritersDiffer", message)))
 }
 
 /// Whether a Backend of the route has a DNS name on which the nodes have not reported yet.

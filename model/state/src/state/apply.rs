@@ -160,7 +160,7 @@ impl State {
                 self.delete(batch, &key, expected, uid.as_ref())?;
                 Ok(Effect::Object(key))
             }
-            Command::Mirror(mirror) => self.mirror(batch, *mirror),
+            Command::Mirror(mirror) => self.defer_epochs(events, |state| state.mirror(batch, *mirror)),
             Command::JoinNode { node } => {
                 let id = self.join_node(node)?;
                 events.members = true;
@@ -247,7 +247,7 @@ impl State {
                 self.update_names(|own, cx| own.set_resolved(cx, names, events));
                 Ok(Effect::Nothing)
             }
-            Command::Together(commands) => self.execute_batch(commands, batch),
+            Command::Together(commands) => self.defer_epochs(events, |state| state.execute_batch(commands, batch)),
             Command::Authored { command, .. } => self.execute(*command, batch, events),
             Command::Provisional {
                 author,
@@ -256,7 +256,7 @@ impl State {
             } => self.execute_provisional(batch, author, safeguards, *command),
             Command::Confirm { revisions } => self.confirm(&revisions).map(|()| Effect::Nothing),
             Command::RollBack { revision } => {
-                self.roll_back(batch, revision);
+                self.defer_epochs(events, |state| state.roll_back(batch, revision));
                 Ok(Effect::Nothing)
             }
             Command::ResealRevision {
@@ -304,6 +304,17 @@ impl State {
             Command::Switchover { backend, name, step } => {
                 self.switch_over(batch, &backend, name, step)?;
                 Ok(Effect::Object(backend))
+            }
+            Command::ReleaseOrphanedLeases {
+                namespace,
+                serial,
+                nodes,
+            } => {
+                self.release_orphaned_leases(&namespace, serial, &nodes, events);
+                Ok(Effect::Nothing)
+            }
+            Command::ExpireSwitchover { backend, seen } => {
+                self.expire_switchover(batch, &backend, &seen).map(|()| Effect::Nothing)
             }
             Command::SetTimeBack { to } => {
                 self.set_time_back(batch, to);

@@ -337,7 +337,7 @@ impl State {
     }
 
     /// The Services and Backends that list an endpoint. Linear in the objects that list its IP address.
-    fn holders_of_endpoint(&self, address: SocketAddr) -> BTreeSet<ObjectKey> {
+    pub(super) fn holders_of_endpoint(&self, address: SocketAddr) -> BTreeSet<ObjectKey> {
         let (ip, port) = (address.ip(), address.port());
         let mut holders = BTreeSet::new();
         for key in self.index.holders_of_ip.of(&ip) {

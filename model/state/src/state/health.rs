@@ -15,8 +15,11 @@
 //!
 //! Flap damping: each time an endpoint goes down soon after coming up, its hold-down time doubles. So a flapping
 //! endpoint is mostly down, and tables change rarely.
+//!
+//! The endpoints of a Backend with `singleWriter` have no panic mode to fall back on, and `writers.rs` has their rules.
 
 mod verdict;
+mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -40,7 +43,7 @@ use super::quotas::charged_namespace;
 use super::reconcile::Events;
 
 use self::verdict::is_implicit;
-pub use self::verdict::{Verdict, Vote};
+pub use self::verdict::{FirstCheck, Verdict, Vote};
 
 /// The delay between a node loss and the recount of votes.
 const RECOUNT_DELAY_MS: u64 = 5_000;
@@ -58,6 +61,8 @@ pub(super) struct Health {
     watched: OrdMap<ObjectKey, Arc<BTreeSet<CheckTarget>>>,
     /// Targets in hold-down, by release time. Derived from `verdicts`.
     rising: OrdSet<(UnixMillis, CheckTarget)>,
+    /// The routes whose checks elect a writer. Derived from the objects, and empty below level 10.
+    writer_routes: OrdSet<ObjectKey>,
 }
 
 /// The other parts of the state that a change of [`Health`] reads or writes.
@@ -139,10 +144,13 @@ impl Health {
         is_up: impl Fn(&CheckTarget) -> bool,
     ) -> Vec<(CheckTarget, Option<LocalHealth>)> {
         let finds = |watched: &CheckTarget| {
-            let found = down.get(watched).cloned();
+            let found = down.get(watched).map(|opinion| LocalHealth {
+                unreachable: opinion.unreachable && self.elects_writer(watched),
+                ..opinion.clone()
+            });
             found.or_else(|| is_up(watched).then(|| LocalHealth::new(true, String::new())))
         };
-        let content = |opinion: &LocalHealth| (opinion.up, opinion.weight_percent);
+        let content = |opinion: &LocalHealth| (opinion.up, opinion.weight_percent, opinion.unreachable);
         let known = down.keys().filter(|watched| self.routes.first(watched).is_some());
         let concerned: BTreeSet<&CheckTarget> = known.chain(self.verdicts.keys()).collect();
         let differing = concerned.into_iter().filter_map(|watched| {
@@ -151,8 +159,8 @@ impl Health {
             let recorded = vote
                 .filter(|vote| vote.incarnation == incarnation)
                 .map(|vote| content(&vote.opinion));
-            let is_down = verdict.is_some_and(|verdict| verdict.down);
-            let found = finds(watched).filter(|opinion| is_down || !is_implicit(opinion));
+            let is_explicit = verdict.is_some_and(|verdict| self.records_up_votes(watched, verdict));
+            let found = finds(watched).filter(|opinion| is_explicit || !is_implicit(opinion));
             let same = recorded == found.as_ref().map(content);
             (!same).then_some((watched, found))
         });
@@ -169,13 +177,16 @@ impl Health {
         changes: Vec<(CheckTarget, Option<LocalHealth>)>,
         events: &mut Events,
     ) {
+        let mut siblings = BTreeSet::new();
         for (watched, opinion) in changes {
             if self.routes.first(&watched).is_none() {
                 continue;
             }
             let mut verdict = self.verdict(&watched).cloned().unwrap_or_default();
             match opinion {
-                Some(opinion) if is_implicit(&opinion) && !verdict.down => verdict.votes.remove(&node),
+                Some(opinion) if is_implicit(&opinion) && !self.records_up_votes(&watched, &verdict) => {
+                    verdict.votes.remove(&node)
+                }
                 Some(opinion) => verdict.votes.insert(
                     node,
                     Vote {
@@ -186,7 +197,21 @@ impl Health {
                 ),
                 None => verdict.votes.remove(&node),
             };
-            self.count_votes(cx, &watched, verdict, events);
+            if self.elects_writer(&watched) {
+                siblings.extend(self.siblings(&watched).cloned());
+                self.store(&watched, verdict);
+            } else {
+                self.count_votes(cx, &watched, verdict, events);
+            }
+        }
+        self.count_again(cx, siblings, events);
+    }
+
+    fn count_again(&mut self, cx: &mut Context<'_>, targets: BTreeSet<CheckTarget>, events: &mut Events) {
+        for watched in targets {
+            if let Some(verdict) = self.verdict(&watched).cloned() {
+                self.count_votes(cx, &watched, verdict, events);
+            }
         }
     }
 
@@ -201,13 +226,20 @@ impl Health {
         if let Some(before) = self.verdict(watched).and_then(|before| before.rises) {
             self.rising.remove(&(before, watched.clone()));
         }
-        let down = verdict.down;
+        let (down, first_check) = (verdict.down, verdict.first_check);
         verdict.rises = None;
-        match cx.majority(&verdict) {
-            Some(reason) if !down => verdict.mark_down(cx.now, reason),
-            Some(_) if verdict.hold_down_end() <= cx.now => verdict.mark_up(cx.now),
-            Some(_) => verdict.rises = Some(verdict.hold_down_end()),
-            None => {}
+        if self.elects_writer(watched) {
+            self.count_writer_votes(cx, watched, &mut verdict);
+        } else {
+            match cx.majority(&verdict) {
+                Some(reason) if !down => verdict.mark_down(cx.now, reason),
+                Some(_) if verdict.hold_down_end() <= cx.now => verdict.mark_up(cx.now),
+                Some(_) => verdict.rises = Some(verdict.hold_down_end()),
+                None => {}
+            }
+        }
+        if verdict.first_check != first_check {
+            events.health.insert(watched.clone());
         }
         if verdict.down != down {
             events.health.insert(watched.clone());
@@ -264,11 +296,7 @@ impl Health {
         }
         let rising = self.rising.iter().take_while(|(rises, _)| *rises <= before);
         due.extend(rising.map(|(_, watched)| watched.clone()));
-        for watched in due {
-            if let Some(verdict) = self.verdict(&watched).cloned() {
-                self.count_votes(cx, &watched, verdict, events);
-            }
-        }
+        self.count_again(cx, due, events);
     }
 
     /// Like [`Health::watch`], and marks the new endpoints of checks with `initialState: Down` down.
@@ -328,6 +356,7 @@ impl Health {
                 down: true,
                 since: verdict.since,
                 reason: verdict.reason.clone(),
+                first_check: verdict.first_check,
                 ..Verdict::default()
             };
             (endpoint, verdict)

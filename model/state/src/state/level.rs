@@ -10,7 +10,7 @@ use guideway_plan::node::NodeInfo;
 use guideway_resources::level;
 use guideway_resources::object::Object;
 use guideway_resources::quota::RuntimeMeasure;
-use guideway_resources::resource::{ActiveHealthCheckType, AddressSharing};
+use guideway_resources::resource::{ActiveHealthCheck, ActiveHealthCheckType, AddressSharing};
 use guideway_resources::settings::ForwardingMode;
 
 use super::State;
@@ -64,6 +64,10 @@ impl State {
 
     /// The level that introduced `singleWriter` in a Backend, and the Galera health check.
     pub const SINGLE_WRITER: u32 = level::SINGLE_WRITER;
+
+    /// The level from which Backends that share a server have one writer, leases outlive their Backend, a switchover ignores the wall
+    /// clock, the nodes that reach a writer decide its health, and a Galera check may have `tls`.
+    pub(crate) const WRITER_GROUPS: u32 = level::WRITER_GROUPS;
 
     /// The level that introduced standby endpoints, `loadBalancer`, affinity groups and per-datagram balancing.
     pub const BALANCING: u32 = 7;
@@ -232,6 +236,7 @@ impl Command {
             Command::Pins(batch) if !batch.replaces.is_empty() => State::VERSIONED_PINS,
             Command::ReleaseLeases { .. } | Command::Switchover { .. } => State::SINGLE_WRITER,
             Command::SetTimeBack { .. } => State::TIME_RECOVERY,
+            Command::ReleaseOrphanedLeases { .. } | Command::ExpireSwitchover { .. } => State::WRITER_GROUPS,
             Command::ReportMoves { .. } => State::REPORTS,
             Command::PlaceAddresses { .. } => State::ADDRESS_PLACEMENT,
             Command::ReportAddresses { .. } => State::FLOATING_ADDRESSES,
@@ -265,8 +270,9 @@ impl Command {
 /// The lowest cluster level whose binaries store this object without dropping or ignoring a field.
 fn object_level(object: &Object) -> u32 {
     match object {
+        _ if galera_check(object).is_some_and(|check| check.tls.is_some()) => State::WRITER_GROUPS,
         Object::Backend(backend) if backend.spec.single_writer.is_some() => State::SINGLE_WRITER,
-        _ if has_galera_check(object) => State::SINGLE_WRITER,
+        _ if galera_check(object).is_some() => State::SINGLE_WRITER,
         Object::Backend(backend) if backend.spec.has_endpoint_settings() => level::ENDPOINT_SETTINGS,
         Object::BackendTrafficPolicy(policy)
             if policy.spec.timeout.tcp.retry_timeout.is_some()
@@ -356,14 +362,14 @@ fn has_quic_affinity(object: &Object) -> bool {
     matches!(object, Object::BackendTrafficPolicy(policy) if policy.spec.affinity.quic_settings().is_some())
 }
 
-fn has_galera_check(object: &Object) -> bool {
+fn galera_check(object: &Object) -> Option<&ActiveHealthCheck> {
     let health = match object {
         Object::Backend(backend) => backend.spec.health_check.as_ref(),
         Object::BackendTrafficPolicy(policy) => policy.spec.health_check.as_ref(),
         _ => None,
     };
     let active = health.and_then(|health| health.active.as_ref());
-    active.is_some_and(|active| active.check_type == ActiveHealthCheckType::Galera)
+    active.filter(|active| active.check_type == ActiveHealthCheckType::Galera)
 }
 
 fn has_extended_check(object: &Object) -> bool {

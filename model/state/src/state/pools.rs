@@ -150,6 +150,10 @@ impl Pools {
     /// Sets a pool's health-check targets.
     pub(super) fn watch(&self, cx: &mut Context<'_>, route: &ObjectKey, desired: &DesiredPool) {
         let (known, targets) = (self.get(route), desired.check_targets());
+        cx.health.set_writer_route(route, cx.elects_writer(desired));
+        if cx.elects_writer(desired) {
+            return cx.health.watch_for_writer(route, targets, cx.now);
+        }
         // A voter has one check for each endpoint that it can elect, and must not vote for a writer before that check has passed.
         let replaced = (desired.has_quorum && desired.candidates.is_some()).then(|| {
             let before = cx.health.check_targets_of(route);
@@ -277,6 +281,7 @@ impl Pools {
         desired: &DesiredPool,
     ) {
         cx.health.watch(route, desired.check_targets());
+        cx.health.set_writer_route(route, cx.elects_writer(desired));
         let excluded = desired.excluded(|watched| cx.health.is_down(watched));
         cx.health.record_down(route, record, desired, &excluded);
         if let Some(next) = record.health.next() {
@@ -358,6 +363,7 @@ impl Pools {
                 self.damped.remove(&(next, route.clone()));
             }
             cx.health.watch(route, BTreeSet::new());
+            cx.health.set_writer_route(route, false);
             cx.pins.remove_pool(record.number);
         }
     }
@@ -395,7 +401,14 @@ fn has_endpoint(list: &[Weighted]) -> bool {
 /// The other parts of the state that a change of [`Pools`] reads or writes.
 pub(super) struct Context<'a> {
     pub(super) now: UnixMillis,
+    pub(super) level: u32,
     pub(super) generation: u64,
     pub(super) health: &'a mut Health,
     pub(super) pins: &'a mut Pins,
+}
+
+impl Context<'_> {
+    fn elects_writer(&self, desired: &DesiredPool) -> bool {
+        desired.candidates.is_some() && self.level >= guideway_resources::level::WRITER_GROUPS
+    }
 }

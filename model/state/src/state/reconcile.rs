@@ -61,6 +61,8 @@ pub(super) struct Events {
     pub(super) health: BTreeSet<CheckTarget>,
     /// Routes whose deferred health change is due.
     pub(super) damped: BTreeSet<ObjectKey>,
+    /// Whether something has ended that kept Backends with `singleWriter` from opening an epoch.
+    pub(super) may_open_epochs: bool,
 }
 
 /// The work queues of one reconciliation.
@@ -153,7 +155,7 @@ impl State {
             work.affected.routes.extend(self.routes_of_target(watched).cloned());
         }
         work.affected.routes.extend(events.damped.iter().cloned());
-        self.reconcile_writers(batch, &changed, events.members, &mut work.affected.routes);
+        self.reconcile_writers(batch, &changed, events, &mut work.affected.routes);
         self.reconcile_pools(&work.affected.routes);
         if self.level >= State::REPORTS {
             // `Healthy` depends on the health check targets, which the pools have just brought up to date.

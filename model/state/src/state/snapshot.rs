@@ -10,6 +10,7 @@ mod names;
 mod phases;
 mod shift;
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ use serde::{Deserialize, Serialize};
 
 pub(super) use self::shift::Shift;
 use super::changes::ChangeRing;
-use super::{Cluster, JoinTokenRecord, State};
+use super::{Cluster, JoinTokenRecord, OrphanedLeases, State};
 use crate::history::{PendingRevision, RemovedFrontend, Revision};
 
 /// Version of the records; raised when they change in a way that older code cannot read.
@@ -109,6 +110,8 @@ struct Header {
     revisions: usize,
     #[serde(default, skip_serializing_if = "is_none")]
     unconfirmed: usize,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    orphaned_leases: BTreeMap<String, OrphanedLeases>,
     phases: phases::Counts,
     health: health::HealthHeader,
 }
@@ -163,6 +166,7 @@ impl State {
             held_back: self.held_back.len(),
             revisions: revisions.len(),
             unconfirmed: unconfirmed_records(self).len(),
+            orphaned_leases: self.orphaned_leases.clone().into_iter().collect(),
             phases: phases::counts(self),
             health: health::header(self),
         };
@@ -382,6 +386,7 @@ impl Reader {
         state.level = header.level;
         state.next_node = header.next_node;
         state.sealing_key = header.sealing_key;
+        state.orphaned_leases = header.orphaned_leases.into_iter().collect();
         state.cluster_keys = header.cluster_keys.map(|keys| *keys);
         state.cluster = match (header.cluster, header.seed) {
             (Some(uid), Some(seed)) => Some(Cluster { uid, seed }),

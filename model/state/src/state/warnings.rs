@@ -89,6 +89,7 @@ impl State {
             context.route(&route, &mut warnings);
             warnings.extend(context.missing_voters(&route));
         }
+        warnings.extend(self.shared_server_warning(object, together));
         warnings.extend(swap_warning(self.get(&object.key()), object));
         if let Some(policy) = object.as_policy() {
             context.policy(&policy, &mut warnings);

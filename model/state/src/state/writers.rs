@@ -1,29 +1,30 @@
 //! The writers of Backends with `singleWriter`: keeps `status.writer` up to date, and executes the commands that change it.
 
+mod checks;
 mod epoch;
+mod group;
+mod orphans;
+mod switchover;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use guideway_compiler::desired::Candidates;
 use guideway_plan::node::NodeId;
 use guideway_plan::pin::PoolNumber;
-use guideway_resources::meta::{Timestamp, Uid, UnixMillis, after};
+use guideway_resources::meta::{Uid, UnixMillis};
 use guideway_resources::object::{Object, ObjectKey};
-use guideway_resources::resource::{AnyRoute, Backend, SwitchoverPhase, SwitchoverStatus, WriterPhase, WriterStatus};
-use guideway_resources::validation::{Cause, CauseReason};
+use guideway_resources::resource::{AnyRoute, Backend, WriterPhase, WriterStatus};
 use guideway_status::backend_ref::{Referent, resolve};
 use guideway_status::index::backend_key;
 use guideway_status::view::StateView;
 
-use self::epoch::Inputs;
+use self::checks::Checks;
+use self::epoch::{Inputs, Role};
+pub use self::orphans::OrphanedLeases;
 use super::batch::Batch;
+use super::reconcile::Events;
 use super::{Happening, State};
-use crate::command::SwitchoverStep;
 use crate::outcome::Refusal;
-
-/// A switchover ends this long after its last step, rounded down to a second. That outlasts an election.
-const SWITCHOVER_TIMEOUT_MS: u64 = 6_000;
 
 impl State {
     /// The Backends with `singleWriter`, each with its writer.
@@ -69,8 +70,29 @@ impl State {
         })
     }
 
+    /// The addresses of a Backend's endpoints.
+    #[doc(hidden)]
+    pub fn servers_of(&self, backend: &Backend) -> BTreeSet<std::net::SocketAddr> {
+        let endpoints = self.endpoints_of_backend(backend).into_iter();
+        endpoints.map(|(address, _)| address).collect()
+    }
+
     pub(super) fn next_writer_due(&self) -> Option<UnixMillis> {
-        self.index.writers_due.iter().next().map(|(due, _)| *due)
+        let is_timed_by_leader = |key: &ObjectKey| {
+            self.level >= State::WRITER_GROUPS && self.writer(key).is_some_and(|writer| writer.switchover.is_some())
+        };
+        let mut timers = self.index.writers_due.iter();
+        timers.find(|(_, key)| !is_timed_by_leader(key)).map(|(due, _)| *due)
+    }
+
+    /// Executes a group of commands, and elects writers only afterwards: a Backend may come before the policy that has its check, and a route may
+    /// go before its Backend.
+    pub(super) fn defer_epochs<T>(&mut self, events: &mut Events, execute: impl FnOnce(&mut State) -> T) -> T {
+        events.may_open_epochs = self.level >= State::WRITER_GROUPS;
+        let before = std::mem::replace(&mut self.defers_epochs, events.may_open_epochs);
+        let result = execute(self);
+        self.defers_epochs = before;
+        result
     }
 
     /// Updates the writers that a command may have affected, and adds the routes of those that change to `routes`.
@@ -78,41 +100,54 @@ impl State {
         &mut self,
         batch: &mut Batch,
         changed: &[(ObjectKey, Option<Object>)],
-        have_members_changed: bool,
+        events: &Events,
         routes: &mut BTreeSet<ObjectKey>,
     ) {
         let mut backends: BTreeSet<ObjectKey> = changed.iter().map(|(key, _)| key.clone()).collect();
+        for (key, before) in changed {
+            if let Some(Object::Backend(before)) = before
+                && before.spec.single_writer.is_some()
+                && self.level >= State::WRITER_GROUPS
+            {
+                self.orphan_leases(key, before);
+                backends.extend(self.writers_of_same_servers(before).map(|(other, _)| other));
+            }
+        }
         if self.index.single_writers.first(&()).is_some() {
             let earlier = changed.iter().filter_map(|(_, before)| before.as_ref()?.as_route());
             let current = routes.iter().filter_map(|route| self.route(route));
             backends.extend(earlier.chain(current).flat_map(|route| backends_of(&route)));
             let due = self.index.writers_due.iter().take_while(|(due, _)| **due <= self.time);
             backends.extend(due.map(|(_, key)| key.clone()));
-            if have_members_changed {
+            if events.members || events.may_open_epochs {
                 backends.extend(self.index.single_writers.of(&()).cloned());
             }
         }
-        for key in backends {
-            if self.reconcile_writer(batch, &key) {
-                routes.extend(self.index.routes_of_backend.of(&key).cloned());
-            }
+        while let Some(key) = backends.pop_first() {
+            let group = self.writer_group(&key);
+            group.iter().for_each(|member| _ = backends.remove(member));
+            self.reconcile_group(batch, group, routes);
         }
     }
 
     /// Returns whether the Backend has another writer than before.
-    fn reconcile_writer(&mut self, batch: &mut Batch, key: &ObjectKey) -> bool {
+    fn reconcile_writer(&mut self, batch: &mut Batch, key: &ObjectKey, checks: &Checks, role: Role) -> bool {
         let Some(before) = self.backend(key).cloned() else {
             return false;
         };
         let writer = before.spec.single_writer.as_ref().map(|spec| {
-            let candidates = self.candidates(key);
+            let endpoint = before.status.writer.as_ref().and_then(|writer| writer.endpoint);
             let inputs = Inputs {
-                candidates: &candidates,
+                eligible: checks.eligible(),
+                preferred: checks.preferred(),
+                is_supported: endpoint.is_some_and(|endpoint| checks.support(self, &before, endpoint)),
+                role,
                 members: self.serving_nodes().map(|(node, _)| node.0).collect(),
                 lease_ms: u64::try_from(spec.lease_duration().as_millis()).unwrap_or(u64::MAX),
                 now: self.time.into(),
+                expires_switchover: self.level < State::WRITER_GROUPS,
             };
-            epoch::advance(before.status.writer.clone(), &inputs)
+            epoch::advance(before.status.writer.clone(), inputs)
         });
         if writer == before.status.writer {
             return false;
@@ -129,18 +164,6 @@ impl State {
         has_changed
     }
 
-    /// The candidates of each route of a Backend.
-    fn candidates(&mut self, backend: &ObjectKey) -> Vec<Candidates> {
-        let routes: Vec<ObjectKey> = self.index.routes_of_backend.of(backend).cloned().collect();
-        let all = routes.iter().filter_map(|route| {
-            // They depend on the initial state of new health-check targets.
-            let desired = self.desired_pool_of(route)?;
-            self.update_pools(|pools, cx| pools.watch(cx, route, &desired));
-            self.desired_pool_of(route)?.candidates
-        });
-        all.filter(|candidates| candidates.backend == *backend).collect()
-    }
-
     pub(super) fn release_leases(
         &mut self,
         batch: &mut Batch,
@@ -152,63 +175,6 @@ impl State {
         self.update_writer(batch, key, |writer| {
             if (writer.phase, writer.epoch) == (WriterPhase::Fencing, epoch) {
                 writer.lease_holders.retain(|node| !nodes.contains(&NodeId(*node)));
-            }
-            Ok(())
-        })
-    }
-
-    pub(super) fn switch_over(
-        &mut self,
-        batch: &mut Batch,
-        key: &ObjectKey,
-        name: String,
-        step: SwitchoverStep,
-    ) -> Result<(), Refusal> {
-        if let (SwitchoverStep::Start { to: Some(to) }, Some(backend)) = (step, self.backend(key))
-            && self
-                .endpoints_of_backend(backend)
-                .iter()
-                .all(|(address, _)| *address != to)
-        {
-            let cause = Cause {
-                field: "spec.to".to_owned(),
-                reason: CauseReason::FieldValueInvalid,
-                message: format!("Invalid value: \"{to}\": must be the address and port of an endpoint of {key}"),
-            };
-            let (key, causes) = (key.clone(), vec![cause]);
-            return Err(Refusal::Invalid { key, causes });
-        }
-        let now = Timestamp::from(self.time);
-        let expires = Timestamp::from(after(self.time, SWITCHOVER_TIMEOUT_MS));
-        self.update_writer(batch, key, |writer| {
-            writer.switchover.take_if(|switchover| switchover.expires <= now);
-            let is_own = writer.switchover.as_ref().map(|switchover| switchover.name == name);
-            match (step, is_own) {
-                (SwitchoverStep::Start { to }, None | Some(true)) => {
-                    writer.switchover = Some(SwitchoverStatus {
-                        name,
-                        phase: SwitchoverPhase::Holding,
-                        to,
-                        expires,
-                    });
-                }
-                (SwitchoverStep::Start { .. }, Some(false)) => {
-                    return Err("another switchover is in progress; wait until it has ended");
-                }
-                (SwitchoverStep::Fence | SwitchoverStep::Finish, Some(true)) => {
-                    let phase = match step {
-                        SwitchoverStep::Finish => SwitchoverPhase::Selecting,
-                        _ => SwitchoverPhase::Fenced,
-                    };
-                    if let Some(switchover) = &mut writer.switchover {
-                        (switchover.phase, switchover.expires) = (switchover.phase.max(phase), expires);
-                    }
-                }
-                (SwitchoverStep::Fence | SwitchoverStep::Finish, None | Some(false)) => {
-                    return Err("this switchover has ended, and no longer holds connections");
-                }
-                (SwitchoverStep::Cancel, Some(true)) => writer.switchover = None,
-                (SwitchoverStep::Cancel, None | Some(false)) => {}
             }
             Ok(())
         })
@@ -232,6 +198,10 @@ impl State {
         let updated = with_writer(backend, Some(writer));
         self.put(batch, Object::Backend(updated));
         Ok(())
+    }
+
+    fn writer(&self, key: &ObjectKey) -> Option<&WriterStatus> {
+        self.backend(key)?.status.writer.as_ref()
     }
 
     fn backend(&self, key: &ObjectKey) -> Option<&Arc<Backend>> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use guideway_config::{BgpDaemon, Hooks};
-use guideway_consensus::{Consensus, LeaderContact};
+use guideway_consensus::Consensus;
 use guideway_model::State;
 use guideway_model::floating::{Assignment, MoveReason};
 use guideway_model::node::{BindAddress, BindResult, Protocol};
@@ -22,7 +22,7 @@ use crate::data_path::DataPath;
 use crate::parts::Parts;
 use crate::telemetry::readiness::Readiness;
 
-/// The polling interval for inputs without notifications: voters, leader contact, readiness and bind results.
+/// The polling interval for inputs without notifications: voters, readiness and bind results.
 const REFRESH: Duration = Duration::from_millis(500);
 
 /// The polling interval while a new address waits for its listeners.
@@ -30,10 +30,6 @@ const PENDING: Duration = Duration::from_millis(20);
 
 /// A node that has not caught up waits while log entries arrive. After this long without one it has no leader, and serves its last plan.
 const NO_LEADER: Duration = Duration::from_secs(2);
-
-/// For this long after an in-place upgrade, the lack of a leader moves no address. The peers have to connect again, while two processes
-/// compete for the CPU.
-const RECONNECT_GRACE: Duration = Duration::from_secs(15);
 
 /// The inputs of the settings.
 pub(crate) struct Sources {
@@ -61,13 +57,7 @@ enum Listeners {
 }
 
 /// Runs until the announcer or consensus has ended.
-pub(super) async fn follow(
-    sources: Sources,
-    announcer: Arc<Announcer>,
-    is_upgrade: bool,
-    mut stopping: watch::Receiver<bool>,
-) {
-    let began = Instant::now();
+pub(super) async fn follow(sources: Sources, announcer: Arc<Announcer>, mut stopping: watch::Receiver<bool>) {
     let mut states = sources.consensus.watch();
     let mut listeners: BTreeMap<IpAddr, Listeners> = BTreeMap::new();
     let (mut addresses, mut hooks) = (Arc::default(), Arc::default());
@@ -102,13 +92,6 @@ pub(super) async fn follow(
             let is_pending = listeners.values().any(|state| *state != Listeners::Started);
             refresh = Instant::now() + if is_pending { PENDING } else { REFRESH };
         }
-        announcer.set_has_leader(match sources.consensus.leader_contact() {
-            LeaderContact::Awaited => None,
-            LeaderContact::Current => Some(true),
-            LeaderContact::Lost(_) if is_upgrade && began.elapsed() < RECONNECT_GRACE => None,
-            LeaderContact::Lost(_) => Some(false),
-        });
-        sources.readiness.cut_off(announcer.peers().is_cut_off);
         let is_stopping = *stopping.borrow_and_update();
         announcer.configure(Settings {
             membership: sources.membership(&applied, is_stopping),

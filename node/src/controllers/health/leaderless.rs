@@ -28,12 +28,9 @@ impl HealthTask {
     /// Publishes this node's verdicts. The leader must have been lost in the last round too, because a process that resumes after a
     /// freeze has not heard from it yet.
     pub(super) fn update_own_verdicts(&self, was_lost: &mut bool) {
-        let lost = match self.consensus.leader_contact() {
-            LeaderContact::Lost(staleness) => Some(staleness),
-            LeaderContact::Awaited | LeaderContact::Current => None,
-        };
-        let is_lost = std::mem::replace(was_lost, lost.is_some()) && lost.is_some();
-        (self.readiness).leader_lost(is_lost, lost.is_some_and(|lost| lost.peer_has_leader));
+        let is_lost_now = matches!(self.consensus.leader_contact(), LeaderContact::Lost(_));
+        let is_lost = std::mem::replace(was_lost, is_lost_now) && is_lost_now;
+        self.readiness.leader_lost(is_lost);
         let verdicts = is_lost.then(|| {
             let state = self.consensus.watch().borrow().state.clone();
             let verdict = |target: &CheckTarget| Some((target.clone(), !self.prober.local_health(target)?.up));

@@ -1,83 +1,87 @@
-//! Closes the sessions that a change of a writer has left on another endpoint.
+//! Closes the sessions that a change of a writer has left on another endpoint, before the node releases its lease.
+//!
+//! The data paths themselves stop the data of every session that needs a lease, and close those whose route is gone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use guideway_dataplane::{CloseReason, DataPlane};
 use guideway_model::node::Protocol;
 use guideway_model::session::{SessionRow, SessionState};
-use guideway_model::{ObjectKey, State};
+use guideway_model::{Kind, ObjectKey, State};
 
 use crate::data_path::DataPath;
 
-/// What each route's sessions were last checked against.
+/// What the sessions were last checked against.
 #[derive(Default)]
 pub(super) struct Fence {
     revision: u64,
-    routes: BTreeMap<ObjectKey, Checked>,
+    backends: BTreeMap<ObjectKey, Checked>,
 }
 
-#[derive(PartialEq)]
+#[derive(Clone, PartialEq)]
 struct Checked {
-    backend: ObjectKey,
     epoch: u64,
     writer: Option<SocketAddr>,
-}
-
-/// Which of a route's sessions to close.
-#[derive(Clone, Copy)]
-enum Selector {
-    AllExcept(Option<SocketAddr>),
-    /// For a route that has left the Backend, and so has no lease that would fence its sessions.
-    Only(Option<SocketAddr>),
+    servers: BTreeSet<SocketAddr>,
+    /// Each as `namespace/name`.
+    routes: BTreeSet<String>,
 }
 
 impl Fence {
     /// Returns whether both data paths have the current leases, and no session on a previous writer.
-    pub(super) async fn close_sessions(&mut self, data_path: &DataPath, state: &State) -> bool {
+    pub(super) async fn close_sessions(&mut self, data_path: &DataPath, state: &Arc<State>) -> bool {
         if self.revision == state.revision() {
             return true;
         }
-        let mut routes = BTreeMap::new();
-        for (backend, _, writer) in state.single_writers() {
-            for (route, _) in state.routes_of_writer(backend) {
-                let (backend, epoch, writer) = (backend.clone(), writer.epoch, writer.endpoint);
-                routes.insert(route.clone(), Checked { backend, epoch, writer });
+        let backends = state.single_writers().map(|(key, backend, writer)| {
+            let routes = state
+                .routes_of_writer(key)
+                .map(|(route, _)| format!("{}/{}", route.namespace, route.name));
+            let checked = Checked {
+                epoch: writer.epoch,
+                writer: writer.endpoint,
+                servers: state.servers_of(backend),
+                routes: routes.collect(),
+            };
+            (key.clone(), checked)
+        });
+        let backends = BTreeMap::from_iter(backends);
+        if backends != self.backends || state.orphaned_leases().next().is_some() {
+            let changed = backends
+                .iter()
+                .filter(|(key, now)| self.backends.get(*key) != Some(*now));
+            let changed = Vec::from_iter(changed.map(|(key, now)| (key.namespace.clone(), now.clone())));
+            let (publisher, state) = (data_path.leases().clone(), Arc::clone(state));
+            let work = move |data_plane: &DataPlane| {
+                publisher.update_kernel();
+                close(data_plane, &state, &changed)
+            };
+            if data_path.block_on_sessions(work).await != Some(true) {
+                return false;
             }
         }
-        let left = self.routes.iter().filter(|(route, before)| {
-            !routes.contains_key(*route) && state.single_writers().any(|(key, ..)| *key == before.backend)
-        });
-        let left = left.map(|(route, before)| (route, Selector::Only(before.writer)));
-        let changed = (routes.iter()).filter(|(route, now)| self.routes.get(*route) != Some(*now));
-        let changed = changed.map(|(route, now)| (route, Selector::AllExcept(now.writer)));
-        let selectors = left.chain(changed);
-        let selectors: BTreeMap<String, Selector> =
-            (selectors.map(|(route, selector)| (format!("{}/{}", route.namespace, route.name), selector))).collect();
-        let publisher = data_path.leases().clone();
-        let is_needed = !selectors.is_empty();
-        let work = move |data_plane: &DataPlane| {
-            publisher.update_kernel();
-            close(data_plane, &selectors)
-        };
-        if is_needed && data_path.block_on_sessions(work).await != Some(true) {
-            return false;
-        }
-        (self.revision, self.routes) = (state.revision(), routes);
+        (self.revision, self.backends) = (state.revision(), backends);
         true
     }
 }
 
-/// Returns whether every worker has answered.
-fn close(data_plane: &DataPlane, selectors: &BTreeMap<String, Selector>) -> bool {
+/// `changed` has the namespace of each Backend. Returns whether every worker has answered.
+fn close(data_plane: &DataPlane, state: &State, changed: &[(String, Checked)]) -> bool {
+    let is_deposed = |row: &SessionRow, (namespace, backend): &(String, Checked)| {
+        // The sessions of a route that was deleted before `singleWriter` was set have no lease that would fence them.
+        let is_orphan = || {
+            row.endpoint.is_some_and(|endpoint| backend.servers.contains(&endpoint))
+                && is_deleted(state, namespace, &row.route)
+        };
+        // Before the first epoch, a route's sessions wait to see whether their endpoint is elected.
+        row.endpoint != backend.writer && ((backend.epoch > 0 && backend.routes.contains(&*row.route)) || is_orphan())
+    };
     // A session that is still connecting goes on to the next writer.
     let is_selected = |row: &SessionRow| {
         let is_connected = matches!(row.state, SessionState::Established | SessionState::HalfClosed);
-        (is_connected && row.id.protocol == Protocol::Tcp)
-            && selectors.get(&*row.route).is_some_and(|selector| match *selector {
-                Selector::AllExcept(writer) => row.endpoint != writer,
-                Selector::Only(writer) => row.endpoint == writer,
-            })
+        is_connected && row.id.protocol == Protocol::Tcp && changed.iter().any(|backend| is_deposed(row, backend))
     };
     let sessions = data_plane.sessions(is_selected);
     let ids = Vec::from_iter(sessions.found.iter().map(|row| row.id));
@@ -89,4 +93,15 @@ fn close(data_plane: &DataPlane, selectors: &BTreeMap<String, Selector>) -> bool
         );
     }
     sessions.silent + closed.silent == 0
+}
+
+/// Whether `namespace/name` is of this namespace, and names no route.
+fn is_deleted(state: &State, namespace: &str, route: &str) -> bool {
+    let name = route.split_once('/').filter(|(own, _)| *own == namespace);
+    name.is_some_and(|(_, name)| {
+        [Kind::TcpRoute, Kind::TlsRoute].into_iter().all(|kind| {
+            let (namespace, name) = (namespace.to_owned(), name.to_owned());
+            state.get(&ObjectKey { kind, namespace, name }).is_none()
+        })
+    })
 }

@@ -102,7 +102,9 @@ impl FlowTable {
         .map_err(|_| HandoverError::Failed(HandoverFailure::SystemError))?;
         let mut mapping = offsets::mapping(connection, [of_client.timestamp, of_endpoint.timestamp], random());
         let service = (inputs.services.as_ref()).and_then(|services| services.labeled(&connection.labels));
-        mapping.why |= (service.and_then(|service| inputs.lease_of(service))).map_or(0, |_| abi::LEASED);
+        if connection.needs_lease || service.is_some_and(|service| inputs.needs_lease(service)) {
+            mapping.why |= abi::LEASED;
+        }
         let mut operations = vec![Operation::with(Code::Install, 0, mapping)];
         program.operate(&mut operations);
         let slot = operations[0].slot;

@@ -42,6 +42,7 @@ pub enum ActiveHealthCheckType {
     /// A QUIC packet of a reserved version. A Version Negotiation packet that offers version 1 or 2 passes.
     QUIC,
     /// A Galera server: a login as the user `guideway`, who must exist without a password, and a query of its state. Only `Synced` passes.
+    /// It uses TLS if the server offers it, and `tls` makes that mandatory.
     Galera,
 }
 
@@ -255,13 +256,13 @@ impl ActiveHealthCheck {
 
     /// Rejects TLS and PROXY settings that the probe's protocol cannot use.
     fn check_transport(&self, path: &str, errors: &mut FieldErrors) {
-        use ActiveHealthCheckType::{DNS, Galera, MySQL, PostgreSQL, QUIC, UDP};
+        use ActiveHealthCheckType::{DNS, MySQL, PostgreSQL, QUIC, UDP};
         let shown = ShownVariant(self.check_type);
-        if self.tls.is_some() && matches!(self.check_type, UDP | DNS | QUIC | PostgreSQL | MySQL | Galera) {
+        if self.tls.is_some() && matches!(self.check_type, UDP | DNS | QUIC | PostgreSQL | MySQL) {
             errors.forbidden(
                 format!("{path}.tls"),
                 format_args!(
-                    "must only be set with type TLS, TCP, HTTP, GRPC, Redis, MQTT or SMTP, the type is {shown}"
+                    "must only be set with type TLS, TCP, HTTP, GRPC, Redis, MQTT, SMTP or Galera, the type is {shown}"
                 ),
             );
         }

@@ -88,6 +88,7 @@ impl State {
     pub(in crate::state) fn update_pools(&mut self, update: impl FnOnce(&mut Pools, &mut Context<'_>)) {
         let mut cx = Context {
             now: self.time,
+            level: self.level,
             generation: self.generations.active(),
             health: &mut self.health,
             pins: &mut self.pins,

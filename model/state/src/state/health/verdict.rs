@@ -22,6 +22,17 @@ pub struct Verdict {
     pub votes: imbl::OrdMap<NodeId, Vote>,
     /// The percentage of its weight that the endpoint's agent gives it; `None` for 100. With 0 it is draining.
     pub weight_percent: Option<u16>,
+    /// Set until an endpoint of a Backend with `singleWriter` has passed this check for the first time.
+    pub first_check: Option<FirstCheck>,
+}
+
+/// The results of a check that an endpoint has never passed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FirstCheck {
+    /// The nodes have not agreed on a result yet.
+    Pending,
+    /// They agree that it fails.
+    Failing,
 }
 
 /// A local health status that a node has reported.
@@ -61,6 +72,19 @@ impl Verdict {
         }
     }
 
+    /// The status of an endpoint that must pass a new check before it can become the writer.
+    pub(super) fn unchecked(now: UnixMillis) -> Verdict {
+        Verdict {
+            first_check: Some(FirstCheck::Pending),
+            ..Verdict::initially_down(now)
+        }
+    }
+
+    /// Whether a node finds the endpoint down, or the cluster does.
+    pub(super) fn is_disputed(&self) -> bool {
+        self.down || self.votes.values().any(|vote| !vote.opinion.up)
+    }
+
     pub(super) fn mark_down(&mut self, now: UnixMillis, reason: String) {
         let flapped = self.since.0 > 0 && now.0.saturating_sub(self.since.0) < FLAP_WINDOW_MS;
         self.relapses = if flapped { self.relapses.saturating_add(1) } else { 0 };
@@ -74,6 +98,7 @@ impl Verdict {
         self.down = false;
         self.since = now;
         self.reason.clear();
+        self.first_check = None;
         let objections = self.votes.iter().filter(|(_, vote)| !is_implicit(&vote.opinion));
         self.votes = objections.map(|(node, vote)| (*node, vote.clone())).collect();
     }

@@ -7,7 +7,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Record, Shift};
-use crate::state::{State, Verdict, Vote};
+use crate::state::{FirstCheck, State, Verdict, Vote};
 
 /// The record count and the global health state.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -32,6 +32,8 @@ pub(super) struct VerdictRecord {
     votes: Vec<(NodeId, Vote)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     weight_percent: Option<u16>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    first_check: Option<FirstCheck>,
 }
 
 impl HealthHeader {
@@ -67,6 +69,7 @@ pub(super) fn records(state: &State) -> impl Iterator<Item = Record> + Send + us
             relapses: verdict.relapses,
             rises: verdict.rises,
             weight_percent: verdict.weight_percent,
+            first_check: verdict.first_check,
             votes: verdict.votes.into_iter().collect(),
         })
     })
@@ -87,6 +90,7 @@ impl HealthReader {
             relapses: record.relapses,
             rises: record.rises,
             weight_percent: record.weight_percent,
+            first_check: record.first_check,
             votes: record.votes.into_iter().collect(),
         };
         self.verdicts.insert(record.watched, verdict);

@@ -1,11 +1,14 @@
 //! The writer of a Backend with `singleWriter`: epochs, leases and switchovers.
 
+mod edits;
+mod votes;
+
 use std::net::SocketAddr;
 
 use guideway_plan::health::LocalHealth;
 use guideway_plan::node::{Incarnation, NodeId};
 use guideway_resources::kind::Kind;
-use guideway_resources::resource::{WriterPhase, WriterStatus};
+use guideway_resources::resource::{SwitchoverStatus, WriterPhase, WriterStatus};
 use serde_json::{Value, json};
 
 use crate::command::{Command, SwitchoverStep};
@@ -87,6 +90,11 @@ fn step(world: &mut World, name: &str, step: SwitchoverStep) -> Outcome {
         name: name.to_owned(),
         step,
     })
+}
+
+fn expire_switchover(world: &mut World, seen: SwitchoverStatus) {
+    let backend = key(Kind::Backend, "default", "db");
+    world.apply_in_same_second(Command::ExpireSwitchover { backend, seen });
 }
 
 #[test]
@@ -199,13 +207,30 @@ fn abandoned_switchover_returns_to_the_previous_writer() {
         if is_cancelled {
             step(&mut world, "a", SwitchoverStep::Cancel);
         } else {
-            world.wait(6);
-            world.expire();
+            let seen = writer(&world).switchover.expect("a switchover");
+            expire_switchover(&mut world, seen);
         }
         assert_eq!(open(&world), Some((server(1), 2)));
         let late = step(&mut world, "a", SwitchoverStep::Finish);
         assert!(matches!(refused(late), Refusal::Forbidden { .. }));
     }
+}
+
+#[test]
+fn only_silence_ends_a_switchover() {
+    let mut world = open_world();
+    step(&mut world, "a", SwitchoverStep::Start { to: None });
+    step(&mut world, "a", SwitchoverStep::Fence);
+    release(&mut world, 1, 1);
+    let seen = writer(&world).switchover.expect("a switchover");
+    stored(step(&mut world, "a", SwitchoverStep::Fence));
+    expire_switchover(&mut world, seen);
+    assert_eq!(open(&world), None, "a step came after the leader had looked");
+    world.wait(3_600);
+    world.expire();
+    assert_eq!(open(&world), None, "the clock has jumped");
+    stored(step(&mut world, "a", SwitchoverStep::Finish));
+    assert_eq!(open(&world), Some((server(2), 2)));
 }
 
 #[test]

@@ -7,11 +7,21 @@ use guideway_forwarding::ProbeResults;
 use guideway_model::fair;
 use guideway_vip::{Groups, Pinger, Reachability};
 
-use super::Target;
 use crate::data_path::DataPath;
 
 /// Distinct sets of endpoints that are probed. The floating addresses get equal shares, and further routes count as reachable.
 const MAX_GROUPS: usize = 128;
+
+/// A route on a floating address.
+pub(super) struct Target {
+    pub(super) address: IpAddr,
+    pub(super) route: String,
+    pub(super) endpoints: Vec<SocketAddr>,
+    pub(super) is_nat: bool,
+    pub(super) has_single_writer: bool,
+    /// `None` without a single writer or without a health check.
+    pub(super) passes_writer_check: Option<bool>,
+}
 
 #[derive(Default)]
 pub(super) struct Probes {
@@ -48,16 +58,21 @@ impl Probes {
     }
 
     pub(super) fn reachability(&self, target: &Target) -> Reachability<()> {
-        let pinged = self
-            .pinger
-            .as_ref()
-            .map(|pinger| pinger.groups().reachability(&hosts(target)));
+        let pings = self.pinger.as_ref().map(Pinger::groups);
+        let pinged = pings.map(|pings| pings.reachability(&hosts(target)));
+        // A new writer may never have answered this node.
+        let is_writer_silent = target.has_single_writer
+            && !target.endpoints.is_empty()
+            && pings.is_some_and(|pings| pings.is_filtered(&hosts(target)));
         match (
             pinged.unwrap_or_default(),
             self.syn_groups.reachability(&target.endpoints),
         ) {
+            _ if target.passes_writer_check == Some(false) => Reachability::Lost,
             (Reachability::Reached(_), _) | (_, Reachability::Reached(_)) => Reachability::Reached(()),
             (Reachability::Lost, _) | (_, Reachability::Lost) => Reachability::Lost,
+            _ if target.passes_writer_check == Some(true) => Reachability::Reached(()),
+            _ if is_writer_silent && self.syn_groups.is_filtered(&target.endpoints) => Reachability::Lost,
             (Reachability::Unknown, Reachability::Unknown) => Reachability::Unknown,
         }
     }

@@ -137,11 +137,7 @@ fn nth_watched(nth: u16) -> CheckTarget {
 }
 
 fn opinion(up: bool) -> LocalHealth {
-    LocalHealth {
-        up,
-        reason: format!("it is {up}"),
-        weight_percent: None,
-    }
+    LocalHealth::new(up, format!("it is {up}"))
 }
 
 fn pin_change() -> impl Strategy<Value = PinChange> {

@@ -1,0 +1,178 @@
+//! Looks for the faults of links and of the BPF program that keep a node from carrying the traffic of its floating addresses.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use guideway_duties::eligibility::{Fault, Findings, passes_writer_check};
+use guideway_forwarding::{HostProblem, support};
+use guideway_model::floating::ProblemKind;
+use guideway_model::node::BindAddress;
+use guideway_model::resource::ForwardingMode;
+use guideway_model::{NodeId, Plan, State};
+use guideway_vip::{Announcer, Reachability, View};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::probes::{Probes, Target};
+use crate::controllers::floating::withdrawal;
+use crate::data_path::DataPath;
+
+/// The time between rounds, and the timeout of a ping.
+const ROUND: Duration = Duration::from_millis(400);
+/// Endpoints of one route that are probed.
+const MAX_ENDPOINTS: usize = 8;
+
+/// The results of a round.
+#[derive(Default)]
+pub(super) struct Round {
+    pub(super) findings: BTreeMap<IpAddr, Findings>,
+    /// The addresses of routes with a single writer.
+    pub(super) leased: BTreeSet<IpAddr>,
+    /// The other routes of each address.
+    pub(super) plain_routes: BTreeMap<IpAddr, BTreeSet<String>>,
+    /// The addresses that `withdrawWhenDown` withdraws.
+    pub(super) withdrawn: BTreeSet<IpAddr>,
+}
+
+/// Publishes a round after the other while there are floating addresses.
+pub(super) async fn follow(
+    data_path: &DataPath,
+    announcer: &Announcer,
+    mut views: watch::Receiver<View>,
+    rounds: &watch::Sender<Round>,
+) {
+    let mut probes = Probes::default();
+    while views.wait_for(|view| !view.reports.is_empty()).await.is_ok() {
+        let (view, state, plan) = (views.borrow().clone(), data_path.state(), data_path.plan());
+        let targets = (plan.as_ref().map(|plan| targets(plan, &view, &state, data_path.node()))).unwrap_or_default();
+        probes.round(data_path, &targets).await;
+        let end = Instant::now() + ROUND;
+        let mut plain_routes = BTreeMap::<IpAddr, BTreeSet<String>>::new();
+        for target in targets.iter().filter(|target| !target.has_single_writer) {
+            plain_routes
+                .entry(target.address)
+                .or_default()
+                .insert(target.route.clone());
+        }
+        rounds.send_replace(Round {
+            findings: find_faults(data_path, &view, &targets, &probes),
+            leased: (targets.iter().filter(|target| target.has_single_writer))
+                .map(|target| target.address)
+                .collect(),
+            plain_routes,
+            withdrawn: withdrawal::addresses(&state, plan.as_deref()),
+        });
+        if let Some(addresses) = data_path
+            .block_on_forwarder(|forwarder| forwarder.peer_addresses())
+            .await
+        {
+            announcer.set_peer_addresses(addresses);
+        }
+        tokio::time::sleep_until(end).await;
+    }
+}
+
+fn targets(plan: &Plan, view: &View, state: &State, node: NodeId) -> Vec<Target> {
+    let mut targets = Vec::new();
+    for listener in &plan.listeners {
+        let BindAddress::Exactly(address) = listener.socket.address else {
+            continue;
+        };
+        let problem = view
+            .reports
+            .get(&address)
+            .map(|report| report.problem.as_ref().map(|problem| problem.kind));
+        if matches!(problem, None | Some(Some(ProblemKind::NoInterface))) {
+            continue;
+        }
+        targets.extend(listener.service.routes().into_iter().map(|route| {
+            let ready = route.pool.ready().filter_map(|entry| route.pool.address(entry));
+            Target {
+                address,
+                route: format!("{}/{}", route.namespace, route.name),
+                endpoints: ready.take(MAX_ENDPOINTS).collect(),
+                is_nat: support::mode(route) == ForwardingMode::Nat && !support::preserves_client_address(route),
+                has_single_writer: route.pool.has_single_writer,
+                passes_writer_check: (route
+                    .pool
+                    .has_single_writer
+                    .then(|| state.pool_route(route.pool.number))
+                    .flatten())
+                .and_then(|(key, _)| passes_writer_check(state, node, &key)),
+            }
+        }));
+    }
+    targets
+}
+
+/// Includes addresses without an interface: a network manager takes the subnet from a link that has no carrier.
+fn nat_listeners(plan: &Plan) -> BTreeSet<IpAddr> {
+    let is_nat = |route| matches!(support::mode(route), ForwardingMode::Nat | ForwardingMode::Auto);
+    let listeners = (plan.listeners.iter()).filter(|listener| listener.service.routes().into_iter().any(is_nat));
+    listeners
+        .filter_map(|listener| listener.socket.address.resolve(None))
+        .collect()
+}
+
+/// Whether other nodes hold all of this node's source addresses of a family, so that it can open no NAT flow.
+fn has_lost_sources(data_path: &DataPath, view: &View, is_ipv4: bool) -> bool {
+    let (node, sources) = (data_path.node(), data_path.state().source_addresses());
+    let own = (sources.iter()).filter(|(address, home)| **home == node && address.is_ipv4() == is_ipv4);
+    let mut owners = own.map(|(address, _)| view.reports.get(address)?.owner).peekable();
+    owners.peek().is_some() && owners.all(|owner| owner.is_some_and(|owner| owner.node != node))
+}
+
+fn find_faults(data_path: &DataPath, view: &View, targets: &[Target], probes: &Probes) -> BTreeMap<IpAddr, Findings> {
+    let is_bypassed = data_path
+        .forwarding()
+        .forwarder
+        .host_problems()
+        .contains_key(&HostProblem::ProgramBypassed);
+    // A source address serves every NAT listener, and a listener needs its node's source address, so they all move together.
+    let mut nat = data_path.plan().map(|plan| nat_listeners(&plan)).unwrap_or_default();
+    nat.extend(data_path.state().source_addresses().into_keys());
+    let problem = |address| Some(view.reports.get(address)?.problem.as_ref()?.kind);
+    let no_carrier = nat
+        .iter()
+        .find(|address| problem(*address) == Some(ProblemKind::NoCarrier));
+    let isolated = nat.intersection(&probes.results.isolated).next();
+    let links = [
+        no_carrier.copied().map(Fault::NoCarrier),
+        isolated.copied().map(Fault::Isolated),
+    ];
+    let mut found = BTreeMap::new();
+    for address in view.reports.keys() {
+        let links = links.iter().flatten().filter(|_| nat.contains(address)).cloned();
+        let faults: BTreeSet<Fault> = links.chain(is_bypassed.then_some(Fault::Bypassed)).collect();
+        found.insert(
+            *address,
+            Findings {
+                possible: faults.clone(),
+                faults,
+                serves_nothing: targets.iter().any(|target| target.address == *address),
+            },
+        );
+    }
+    let without_source = [false, true].map(|is_ipv4| has_lost_sources(data_path, view, is_ipv4));
+    for target in targets {
+        let (findings, fault) = (found.entry(target.address).or_default(), || {
+            Fault::Unreachable(target.route.clone())
+        });
+        let blocked = (probes.is_source_blocked(target)).then(|| Fault::SourceBlocked(target.route.clone()));
+        let has_no_source = target.is_nat && without_source[usize::from(target.address.is_ipv4())];
+        for fault in blocked.into_iter().chain(has_no_source.then_some(Fault::NoSource)) {
+            findings.faults.insert(fault.clone());
+            findings.possible.insert(fault);
+        }
+        let reachability = probes.reachability(target);
+        findings.serves_nothing &= reachability == Reachability::Lost;
+        match reachability {
+            Reachability::Reached(()) => continue,
+            Reachability::Lost => findings.faults.extend([fault()]),
+            Reachability::Unknown => {}
+        }
+        findings.possible.insert(fault());
+    }
+    found
+}
