@@ -84,6 +84,8 @@ impl CommandLine {
         let is_namespaced =
             ["apply", "delete", "expose", "get", "rebalance"].contains(&words[0]) && !words.contains(&"-A");
         let flag = (is_namespaced && namespace != manifest::NAMESPACE).then(|| format!("--namespace={namespace}"));
-        (words.into_iter().map(str::to_owned).chain([kubeconfig]).chain(flag)).collect()
+        let (own, command) = words.split_at(words.iter().position(|word| *word == "--").unwrap_or(words.len()));
+        let owned = |words: &[&str]| Vec::from_iter(words.iter().map(|word| (*word).to_owned()));
+        [owned(own), vec![kubeconfig], Vec::from_iter(flag), owned(command)].concat()
     }
 }

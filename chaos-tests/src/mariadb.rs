@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use crate::certificate::Certificate;
 use crate::process::Process;
 use crate::{program, unprivileged, wait};
 
@@ -33,12 +34,23 @@ impl MariaDb {
         )
     }
 
-    /// Starts an empty Galera server that replicates on `own`. It joins the cluster of `peer`, or else founds one.
-    pub fn start_galera(address: Ipv4Addr, port: u16, own: Ipv4Addr, peer: Option<Ipv4Addr>) -> MariaDb {
+    /// Starts an empty Galera server that replicates on `own`. It joins the cluster of `peer`, or else founds one. With a certificate,
+    /// it admits clients only over TLS.
+    pub fn start_galera(
+        (address, port): (Ipv4Addr, u16),
+        own: Ipv4Addr,
+        peer: Option<Ipv4Addr>,
+        tls: Option<&Certificate>,
+    ) -> MariaDb {
+        let tls = tls.map_or("--skip-ssl".to_owned(), |tls| {
+            let (certificate, key) = (tls.certificate.display(), tls.key.display());
+            format!("--require-secure-transport=ON --ssl-cert={certificate} --ssl-key={key}")
+        });
         let peer = peer.map(|peer| peer.to_string()).unwrap_or_default();
         let options = [
             "--wsrep-on --wsrep-provider=/usr/lib/galera/libgalera_smm.so --binlog-format=ROW",
             "--wsrep-provider-options=gcache.size=8M",
+            &tls,
             &format!("--wsrep-node-address={own} --wsrep-cluster-address=gcomm://{peer}"),
         ];
         MariaDb::start_with(

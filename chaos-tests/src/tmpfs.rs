@@ -25,7 +25,8 @@ impl Tmpfs {
 
     /// Fills it to the last byte with a file of this name.
     pub fn fill(&self, name: &str) {
-        let mut file = File::create(self.path.join(name)).expect("a file can still be created");
+        let file = File::options().create(true).append(true).open(self.path.join(name));
+        let mut file = file.expect("a file can still be created");
         let mut size = 1 << 20;
         while size > 0 {
             match file.write(&vec![0xA5; size]) {

@@ -3,8 +3,11 @@
 //! Needs root, BIRD, etcd, MariaDB, Patroni, PostgreSQL, Redis and the tools: curl, ip, nft, tcpdump.
 
 pub(crate) mod data_paths;
+pub(crate) mod edits;
+pub(crate) mod outages;
 pub(crate) mod patroni;
 pub(crate) mod recipes;
+pub(crate) mod switchover;
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -15,25 +15,30 @@ use guideway_chaos_tests::workload::clients::{self, Connection};
 use guideway_chaos_tests::workload::preamble::Preamble;
 use guideway_chaos_tests::workload::servers::block;
 use rustix::process::Signal;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{guideway, set_hold, wait_for_writer};
 
-const FIRST: u8 = ENDPOINTS[0];
-const SECOND: u8 = ENDPOINTS[1];
+pub(super) const FIRST: u8 = ENDPOINTS[0];
+pub(super) const SECOND: u8 = ENDPOINTS[1];
+
+/// A route's objects, the Backend first.
+pub(super) fn objects(site: &Site, route: &Route) -> Vec<Value> {
+    let mut objects = route.objects();
+    objects[0]["spec"]["singleWriter"] = json!({"holdNewSessions": "1m"});
+    objects[0]["spec"]["healthCheck"] = json!({"active": {"type": "TCP", "timeout": "5s"}});
+    objects[1]["spec"]["addresses"] = json!([{"value": site.addresses[IPV4]}]);
+    objects
+}
 
 /// Proxy, NAT, DirectReturn and handover, each with its writer in box [`FIRST`].
-fn routes(site: &Site) -> Vec<Route> {
+pub(super) fn routes(site: &Site) -> Vec<Route> {
     let plain = [Mode::Proxy, Mode::Nat, Mode::DirectReturn].map(|mode| Route::new(site, "TCP", mode));
     let mut routes = Vec::from(plain);
     routes.push(Route::with_preamble(site, Preamble::ClientHello).with_servers(site));
     for route in &mut routes {
         route.endpoints.retain(|(address, _)| address.is_ipv4());
-        let mut objects = route.objects();
-        objects[0]["spec"]["singleWriter"] = json!({"holdNewSessions": "1m"});
-        objects[0]["spec"]["healthCheck"] = json!({"active": {"type": "TCP", "timeout": "5s"}});
-        objects[1]["spec"]["addresses"] = json!([{"value": site.addresses[IPV4]}]);
-        site.lab.api(1).apply_together(&objects);
+        site.lab.api(1).apply_together(&objects(site, route));
     }
     for route in &routes {
         route.wait_for_all(IPV4, route.mode.name(), |greeting| {
@@ -65,7 +70,7 @@ fn connect_through(site: &Site, client: u8, node: u8, routes: &[Route]) -> Vec<C
 }
 
 /// [`connect_through`], which waits for the handover.
-fn connect_old_clients(site: &Site, node: u8, routes: &[Route]) -> Vec<Connection> {
+pub(super) fn connect_old_clients(site: &Site, node: u8, routes: &[Route]) -> Vec<Connection> {
     let connections = connect_through(site, UNCONFIGURED, node, routes);
     for (route, connection) in routes
         .iter()
@@ -77,7 +82,7 @@ fn connect_old_clients(site: &Site, node: u8, routes: &[Route]) -> Vec<Connectio
     connections
 }
 
-fn switch_over(site: &Site, route: &Route, arguments: &str) -> Result<String, String> {
+pub(super) fn switch_over(site: &Site, route: &Route, arguments: &str) -> Result<String, String> {
     guideway(site, &format!("switchover backend/{}", route.name), arguments)
 }
 

@@ -3,10 +3,11 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
 
+use guideway_chaos_tests::certificate::Certificate;
 use guideway_chaos_tests::lab::site::{ENDPOINTS, Site};
 use guideway_chaos_tests::mariadb::MariaDb;
 use guideway_chaos_tests::redis::{self, Redis};
-use guideway_chaos_tests::{manifest, program, repository, wait};
+use guideway_chaos_tests::{manifest, program, repository, unprivileged, wait};
 use serde_json::json;
 
 use super::{apply_recipe, localize, wait_for_writer};
@@ -96,14 +97,18 @@ pub(crate) fn deposed_redis_master_gets_no_write(site: &mut Site) {
 }
 
 pub(crate) fn galera_server_without_its_peers_is_replaced(site: &mut Site) {
-    let boxes = site.lab.boxes();
+    let (boxes, folder) = (site.lab.boxes(), tempfile::tempdir().expect("a directory"));
+    let certificate = Certificate::make(folder.path(), "galera.test");
+    unprivileged::own(folder.path());
     let servers = ENDPOINTS.map(|number| {
         let peer = (number != FIRST).then(|| boxes.second_host(FIRST));
         site.lab.inside(number, || {
-            MariaDb::start_galera(boxes.host(number), 3306, boxes.second_host(number), peer)
+            // The manual recommends `require_secure_transport`. One server has no TLS at all.
+            let tls = (number != ENDPOINTS[2]).then_some(&certificate);
+            MariaDb::start_galera((boxes.host(number), 3306), boxes.second_host(number), peer, tls)
         })
     });
-    let schema = "create user guideway@'%'; create database shop; create table shop.writes (id serial); create user shop@'%'; \
+    let schema = "create database shop; create table shop.writes (id serial); create user shop@'%'; \
                   grant all on shop.* to shop@'%'";
     servers[0].sql(schema).expect("a schema");
     let page = repository::read(std::path::Path::new("docs/protocols/mysql.md"));
@@ -112,6 +117,14 @@ pub(crate) fn galera_server_without_its_peers_is_replaced(site: &mut Site) {
         .find(|line| line.contains("--check galera"))
         .expect("a recipe");
     let arguments = localize(site, command).replace("guideway ", "");
+    let at_once = format!("{arguments} --no-wait");
+    site.lab.guideway(1, &at_once).expect("a valid recipe");
+    wait::until("the server's own error about the check's user", || {
+        let healths = site.lab.guideway(1, "get endpointhealths -o json")?;
+        (healths.contains("Access denied for user").then_some(())).ok_or(healths)
+    });
+    servers[0].sql("create user guideway@'%'").expect("a user");
+    wait_for_writer(site, 1, "galera", |number| number == FIRST);
     site.lab.guideway(1, &arguments).expect("a valid recipe");
     let listener = listener(site, "galera", 3306);
     let write = || {
@@ -120,6 +133,7 @@ pub(crate) fn galera_server_without_its_peers_is_replaced(site: &mut Site) {
             "--no-defaults",
             "--user=shop",
             "--skip-column-names",
+            "--skip-ssl-verify-server-cert",
             "--host",
             &listener.ip().to_string(),
         ]);

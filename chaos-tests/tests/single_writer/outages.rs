@@ -1,0 +1,101 @@
+//! While a quorum exists, the address goes to a node that can serve the writer. The simulation has the time limit and the other faults.
+
+use guideway_chaos_tests::lab::route::Route;
+use guideway_chaos_tests::lab::site::{IPV4, Site};
+use guideway_chaos_tests::lab::{bgp, name};
+use guideway_chaos_tests::wait;
+
+use super::data_paths::{FIRST, SECOND, routes};
+use super::wait_for_writer;
+
+/// Returns the leader, and a follower that gets clients.
+fn load_follower(site: &Site) -> (u8, u8) {
+    let leader = site.lab.leader_among(site.lab.members());
+    let follower = *(site.lab.members().iter().find(|node| **node != leader)).expect("a follower");
+    if !site.lab.holders(site.addresses[IPV4]).contains(&follower) {
+        site.lab.move_to(site.addresses[IPV4], follower);
+    }
+    (leader, follower)
+}
+
+fn wait_until_served_without(site: &Site, routes: &[Route], faulty: u8, writer: u8) {
+    let address = site.addresses[IPV4];
+    let others = Vec::from_iter(site.lab.members().iter().copied().filter(|node| *node != faulty));
+    if address == site.lab.v4(100) {
+        site.lab.sole_owner(address, &others);
+    } else {
+        bgp::wait_next_hops(&site.lab, address, &others);
+    }
+    for route in routes {
+        route.wait_for_all(IPV4, route.mode.name(), |greeting| greeting.endpoint == writer);
+    }
+}
+
+fn wait_until_unready(site: &Site, node: u8) {
+    wait::until("/readyz fails", || {
+        let answer = site.lab.api(node).get("/readyz").map_err(|error| error.to_string())?;
+        (answer.status == 503).then_some(()).ok_or_else(|| answer.text())
+    });
+}
+
+fn wait_for_problem(site: &Site, asked: u8, faulty: u8, reason: &str) {
+    let is_wanted = |line: &str| line.contains(&name(faulty)) && line.contains(reason);
+    wait::until(reason, || match site.lab.guideway(asked, "status --check") {
+        Err(output) if output.lines().any(is_wanted) => Ok(()),
+        Ok(output) | Err(output) => Err(output),
+    });
+}
+
+pub(crate) fn full_disk_moves_the_address(site: &mut Site) {
+    let mut routes = routes(site);
+    let (leader, follower) = load_follower(site);
+    let ballast = site.lab.boxes().folder(follower).join("data/ballast");
+    site.lab.hardware(follower).fill_disk();
+    wait::until_equal("the ballast", &false, || ballast.exists());
+    site.lab.hardware(follower).fill_disk();
+    // Users cannot write now, but the votes on a lost replica go into the log.
+    routes.iter_mut().for_each(|route| drop(route.servers.remove(&SECOND)));
+    wait_until_served_without(site, &routes, follower, FIRST);
+    wait_until_unready(site, follower);
+    wait_for_problem(site, leader, follower, "LeaseRenewalFailing");
+    site.lab.hardware(follower).free_disk();
+}
+
+/// Cuts the peer network between the two nodes, and then the data network as well, as isolated switch ports do.
+pub(crate) fn leader_serves_while_the_nodes_are_cut_apart(site: &mut Site) {
+    let routes = routes(site);
+    for links in [&[("eth1", "second")][..], &[("eth1", "second"), ("eth0", "port")]] {
+        let (leader, follower) = load_follower(site);
+        for ((interface, port), (from, to)) in links.iter().flat_map(|link| [(link, (1, 2)), (link, (2, 1))]) {
+            let source = site.lab.must(from, &format!("cat /sys/class/net/{interface}/address"));
+            site.lab.boxes().on_switch(&format!(
+                "nft 'add table netdev faults; add chain netdev faults {port}{to} {{ type filter hook egress device {port}{to} \
+                 priority 0; }}; add rule netdev faults {port}{to} ether saddr {} drop'",
+                source.trim()
+            ));
+        }
+        wait_until_served_without(site, &routes, follower, FIRST);
+        wait_until_unready(site, follower);
+        assert!(site.lab.guideway(leader, "status --check").is_err());
+        site.lab.pass_frames();
+        site.lab.wait_for_voters();
+        site.lab.settled(site.addresses[IPV4]);
+    }
+}
+
+pub(crate) fn node_that_reaches_no_endpoint_does_not_veto_a_failover(site: &mut Site) {
+    let mut routes = routes(site);
+    let (leader, follower) = load_follower(site);
+    let node = site.lab.v4(follower);
+    let rule = format!("chain input {{ type filter hook input priority 0; ip saddr {node} drop; }}");
+    for endpoint in [FIRST, SECOND] {
+        site.lab
+            .must(endpoint, &format!("nft 'add table ip isolation {{ {rule}; }}'"));
+    }
+    wait_until_served_without(site, &routes, follower, FIRST);
+    for route in &mut routes {
+        route.servers.remove(&FIRST);
+        wait_for_writer(site, leader, &route.name, |writer| writer == SECOND);
+    }
+    wait_until_served_without(site, &routes, follower, SECOND);
+}
