@@ -1,9 +1,12 @@
 //! While a quorum exists, the address goes to a node that can serve the writer. The simulation has the time limit and the other faults.
 
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
 use guideway_chaos_tests::lab::route::Route;
 use guideway_chaos_tests::lab::site::{IPV4, Site};
 use guideway_chaos_tests::lab::{bgp, name};
-use guideway_chaos_tests::wait;
+use guideway_chaos_tests::wait::{self, StopOnDrop};
 
 use super::data_paths::{FIRST, SECOND, routes};
 use super::wait_for_writer;
@@ -46,19 +49,30 @@ fn wait_for_problem(site: &Site, asked: u8, faulty: u8, reason: &str) {
     });
 }
 
+/// Another program keeps filling the disk, and so takes the room of the ballast too.
 pub(crate) fn full_disk_moves_the_address(site: &mut Site) {
-    let mut routes = routes(site);
+    let (mut routes, stop) = (routes(site), AtomicBool::new(false));
     let (leader, follower) = load_follower(site);
-    let ballast = site.lab.boxes().folder(follower).join("data/ballast");
-    site.lab.hardware(follower).fill_disk();
-    wait::until_equal("the ballast", &false, || ballast.exists());
-    site.lab.hardware(follower).fill_disk();
-    // Users cannot write now, but the votes on a lost replica go into the log.
-    routes.iter_mut().for_each(|route| drop(route.servers.remove(&SECOND)));
-    wait_until_served_without(site, &routes, follower, FIRST);
-    wait_until_unready(site, follower);
-    wait_for_problem(site, leader, follower, "LeaseRenewalFailing");
-    site.lab.hardware(follower).free_disk();
+    let (disk, ballast) = (
+        site.lab.hardware(follower),
+        site.lab.boxes().folder(follower).join("data/ballast"),
+    );
+    std::thread::scope(|scope| {
+        let _stop = StopOnDrop(&stop);
+        scope.spawn(|| {
+            while !stop.load(Relaxed) {
+                disk.fill_disk();
+                wait::pause();
+            }
+            disk.free_disk();
+        });
+        wait::until_equal("the ballast", &false, || ballast.exists());
+        // Users cannot write now, but the votes on a lost replica go into the log.
+        routes.iter_mut().for_each(|route| drop(route.servers.remove(&SECOND)));
+        wait_until_served_without(site, &routes, follower, FIRST);
+        wait_until_unready(site, follower);
+        wait_for_problem(site, leader, follower, "LeaseRenewalFailing");
+    });
 }
 
 /// Cuts the peer network between the two nodes, and then the data network as well, as isolated switch ports do.
