@@ -95,7 +95,7 @@ pub(crate) enum RpcRequest {
     ClosedSessions(ClosedQuery),
     /// The faults that impair its floating addresses.
     AddressFaults,
-    /// Those of another node, which the requester cannot reach.
+    /// The address faults of another node, which the requester cannot reach.
     AddressFaultsOf(NodeId),
     /// Its connections on floating addresses, and who still sends to these.
     AddressUse(std::collections::BTreeSet<std::net::IpAddr>),

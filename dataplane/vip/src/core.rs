@@ -176,7 +176,7 @@ impl Segment {
         self.live_peers(self.stepped).map(|peer| peer.echo.node)
     }
 
-    /// Those of them that have a leader and take addresses.
+    /// The heard peers that have a leader and take addresses.
     #[doc(hidden)]
     pub fn current_peers(&self) -> impl Iterator<Item = NodeId> {
         let peers = self.live_peers(self.stepped);

@@ -37,7 +37,7 @@ pub enum Condition {
     Failed,
 }
 
-/// What a node knows of itself and of its peers.
+/// The state of a node and of its peers.
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
     /// The floating addresses.
@@ -56,7 +56,7 @@ pub struct Facts {
     pub peer_has_leader: bool,
 }
 
-/// What a node knows of one address.
+/// The state of one address on a node.
 #[derive(Clone, Debug, Default)]
 pub struct AddressFacts {
     /// The faults of its links and its BPF program.
@@ -73,7 +73,7 @@ pub struct AddressFacts {
     pub is_available: bool,
 }
 
-/// What a node knows of another member without asking it.
+/// The state of another member, from the log and the heartbeats.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Peer {
     /// Whether it is neither a witness nor drained.

@@ -37,7 +37,7 @@ impl Config {
         Command::Together(commands)
     }
 
-    /// What `apply --prune` does for a new name.
+    /// The commands of `apply --prune` for a new name.
     pub(super) fn rename(&mut self) -> Vec<Command> {
         let deletions = self.delete_all();
         [self.add_backend(3, None), deletions].concat()

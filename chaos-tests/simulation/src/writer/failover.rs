@@ -52,7 +52,7 @@ pub enum Fault {
     OthersNoServers,
 }
 
-/// What happens to the database during a fault.
+/// A change of the database or its objects during a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Nothing.

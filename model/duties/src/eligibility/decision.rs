@@ -12,7 +12,7 @@ const LEADER_CONFIRMATION: Duration = Duration::from_secs(2);
 /// How long the links must be free of faults before the node competes for the address again.
 const HOLD_DOWN: Duration = Duration::from_millis(4_500);
 
-/// What the node knows of the peers that could serve the address.
+/// The peers that could serve the address.
 pub(super) struct Rivals<'a> {
     pub(super) offers: Vec<Rival<'a>>,
     /// Faults that some peer is known not to have, although it has made no offer.
@@ -23,7 +23,7 @@ pub(super) struct Rivals<'a> {
 
 /// A peer's offer for the address.
 pub(super) struct Rival<'a> {
-    /// Those that it cannot rule out.
+    /// The faults that it cannot rule out.
     pub(super) faults: &'a BTreeSet<Fault>,
     /// Whether they include those of consensus.
     pub(super) is_complete: bool,

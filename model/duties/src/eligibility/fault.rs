@@ -33,7 +33,7 @@ pub enum Fault {
 /// The faults of the links and the BPF program that one address depends on.
 #[derive(Clone, Debug, Default)]
 pub struct Findings {
-    /// Those that are certain.
+    /// The faults that are certain.
     pub faults: BTreeSet<Fault>,
     /// The faults, and those that cannot be ruled out.
     pub possible: BTreeSet<Fault>,

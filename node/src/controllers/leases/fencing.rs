@@ -13,7 +13,7 @@ use guideway_model::{Kind, ObjectKey, State};
 
 use crate::data_path::DataPath;
 
-/// What the sessions were last checked against.
+/// The leases against which the sessions were last checked.
 #[derive(Default)]
 pub(super) struct Fence {
     revision: u64,
