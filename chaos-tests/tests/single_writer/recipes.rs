@@ -156,6 +156,17 @@ pub(crate) fn galera_server_without_its_peers_is_replaced(site: &mut Site) {
     site.lab.guideway(1, "switchover backend/galera").expect("a switchover");
     let (last, _) = wait_for_writer(site, 1, "galera", |number| ![FIRST, next].contains(&number));
     assert_eq!(write(), Ok(boxes.host(last).to_string()));
+
+    let mut backend = manifest::backend("galera", &[]);
+    backend["spec"] = site.lab.api(1).read(&backend)["spec"].take();
+    backend["spec"]["healthCheck"]["active"]["tls"] = json!({});
+    site.lab.api(1).apply(&backend);
+    wait::until("with `tls`, only the server that has TLS is eligible", || {
+        let eligible = site.lab.api(1).read(&backend)["status"]["writer"]["eligible"].take();
+        (eligible == json!([servers[1].address()]))
+            .then_some(())
+            .ok_or_else(|| eligible.to_string())
+    });
     // A server without its peers does not shut down.
     servers
         .iter()
