@@ -1,12 +1,15 @@
 //! While a quorum exists, the address goes to a node that can serve the writer. The simulation has the time limit and the other faults.
 
+use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use guideway_chaos_tests::lab::route::Route;
 use guideway_chaos_tests::lab::site::{IPV4, Site};
 use guideway_chaos_tests::lab::{bgp, name};
+use guideway_chaos_tests::manifest;
 use guideway_chaos_tests::wait::{self, StopOnDrop};
+use serde_json::json;
 
 use super::data_paths::{FIRST, SECOND, routes};
 use super::wait_for_writer;
@@ -97,9 +100,20 @@ pub(crate) fn leader_serves_while_the_nodes_are_cut_apart(site: &mut Site) {
     }
 }
 
+/// The next writer is down at first, as a replica is, so that it needs votes.
 pub(crate) fn node_that_reaches_no_endpoint_does_not_veto_a_failover(site: &mut Site) {
     let mut routes = routes(site);
     let (leader, follower) = load_follower(site);
+    for route in &mut routes {
+        route.servers.remove(&SECOND);
+        let (backend, writer) = (
+            manifest::backend(&route.name, &[]),
+            SocketAddr::new(site.lab.v4(FIRST), route.port),
+        );
+        wait::until_equal("the eligible endpoints", &json!([writer]), || {
+            site.lab.api(leader).read(&backend)["status"]["writer"]["eligible"].take()
+        });
+    }
     let node = site.lab.v4(follower);
     let rule = format!("chain input {{ type filter hook input priority 0; ip saddr {node} drop; }}");
     for endpoint in [FIRST, SECOND] {
@@ -108,7 +122,7 @@ pub(crate) fn node_that_reaches_no_endpoint_does_not_veto_a_failover(site: &mut 
     }
     wait_until_served_without(site, &routes, follower, FIRST);
     for route in &mut routes {
-        route.servers.remove(&FIRST);
+        route.servers = [(SECOND, route.start_server(site, SECOND, route.port))].into();
         wait_for_writer(site, leader, &route.name, |writer| writer == SECOND);
     }
     wait_until_served_without(site, &routes, follower, SECOND);
