@@ -1,4 +1,4 @@
-//! What the health checks of a Backend's routes say about its writer and the endpoints that may succeed it.
+//! Combines the health checks of a Backend's routes: whether its writer may stay, and which endpoints may succeed it.
 
 use std::net::SocketAddr;
 
@@ -13,7 +13,7 @@ use crate::state::{FirstCheck, State};
 #[derive(Default)]
 pub(super) struct Checks(Vec<(ObjectKey, Candidates)>);
 
-/// What one route's check says about the writer.
+/// The result of one route's check for the current writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Opinion {
     /// The writer passes the check, or the check is new and has no result yet.
