@@ -9,7 +9,7 @@ mod routes;
 mod sockets;
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
@@ -23,13 +23,17 @@ pub use self::conntrack::forget_connections;
 pub use self::link::{Filter, Link};
 pub use self::monitor::Monitor;
 pub use self::routes::RouteEntry;
-pub use self::sockets::{TcpSocket, abort_looped_connections};
+pub use self::sockets::{TcpSocket, abort_looped_connections, is_idle_listener};
 
 /// The index of the loopback interface in every network namespace.
 pub const LOOPBACK: u32 = 1;
 
 /// The lifetime of a floating address on an interface.
 pub const LEASE_SECONDS: u32 = 2;
+
+/// A node leaves this address on a pool's interface that has no IPv4 address of its own, because Linux deletes an interface's IPv4 routes
+/// with its last address. It has the scope `host`, so it is never a source and never answers ARP.
+pub const ANCHOR: Ipv4Addr = Ipv4Addr::new(127, 103, 119, 1);
 
 /// The largest datagram that the kernel sends in a dump.
 const RESPONSE_BYTES: usize = 32 * 1024;
@@ -50,13 +54,17 @@ pub struct InterfaceAddress {
 impl InterfaceAddress {
     /// Whether its subnet contains another address.
     pub fn subnet_contains(&self, other: IpAddr) -> bool {
-        let common = match (self.address, other) {
-            (IpAddr::V4(own), IpAddr::V4(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
-            (IpAddr::V6(own), IpAddr::V6(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
-            _ => return false,
-        };
-        common >= self.prefix.into()
+        share_prefix(self.address, other, self.prefix)
     }
+}
+
+fn share_prefix(one: IpAddr, other: IpAddr, prefix: u8) -> bool {
+    let common = match (one, other) {
+        (IpAddr::V4(one), IpAddr::V4(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
+        (IpAddr::V6(one), IpAddr::V6(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
+        _ => return false,
+    };
+    common >= prefix.into()
 }
 
 /// The kernel's route to one address.
@@ -94,7 +102,7 @@ impl Netlink {
         )?))
     }
 
-    /// The addresses of all interfaces.
+    /// The addresses of all interfaces, without [`ANCHOR`].
     pub fn addresses(&self) -> io::Result<Vec<InterfaceAddress>> {
         let mut found = Vec::new();
         self.request(
@@ -113,7 +121,8 @@ impl Netlink {
                         _ => {}
                     }
                 }
-                found.extend(local.or(peer).map(|address| InterfaceAddress {
+                let address = local.or(peer).filter(|address| *address != ANCHOR);
+                found.extend(address.map(|address| InterfaceAddress {
                     interface: message.header.index,
                     address,
                     prefix: message.header.prefix_len,

@@ -7,7 +7,7 @@ use netlink_packet_core::NLM_F_DUMP;
 use netlink_packet_route::route::{RouteAttribute, RouteHeader, RouteMessage, RouteType};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 
-use crate::{Netlink, ip};
+use crate::{Netlink, ip, share_prefix};
 
 /// A unicast route, or one next hop of a multipath route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +23,13 @@ pub struct RouteEntry {
     pub metric: u32,
     /// Whether it is in the main table.
     pub is_main: bool,
+}
+
+impl RouteEntry {
+    /// Whether its prefix contains an address.
+    pub fn contains(&self, address: IpAddr) -> bool {
+        share_prefix(self.destination, address, self.prefix)
+    }
 }
 
 impl Netlink {

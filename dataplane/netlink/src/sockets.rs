@@ -1,7 +1,7 @@
 //! Finds and aborts TCP sockets of any process, with sock_diag(7).
 
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 
 use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR};
@@ -12,11 +12,14 @@ const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const SOCK_DESTROY: u16 = 21;
 const IPPROTO_TCP: u8 = 6;
 const TCP_ESTABLISHED: u8 = 1;
+const TCP_SYN_RECV: u8 = 3;
 const TCP_TIME_WAIT: u8 = 6;
 const TCP_LISTEN: u8 = 10;
 /// The sizes of `nlmsghdr` and `inet_diag_sockid`.
 const HEADER_BYTES: usize = 16;
 const ID_BYTES: usize = 48;
+/// Where a response has `idiag_rqueue`.
+const QUEUE_OFFSET: usize = HEADER_BYTES + 4 + ID_BYTES + 4;
 
 /// A TCP socket in this network namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,25 +93,56 @@ impl TcpSocket {
         })
     }
 
-    /// Whether both ends have this address. An IPv6 socket has it IPv4-mapped.
+    /// Its own address and its peer's. An IPv6 socket has IPv4 addresses mapped.
+    fn addresses(&self) -> [IpAddr; 2] {
+        [4, 20].map(|offset| {
+            let bytes: [u8; 16] = std::array::from_fn(|index| self.id[offset + index]);
+            match u16::from(self.family) == AddressFamily::INET.as_raw() {
+                true => IpAddr::from([bytes[0], bytes[1], bytes[2], bytes[3]]),
+                false => IpAddr::from(bytes).to_canonical(),
+            }
+        })
+    }
+
     fn is_looped(&self, address: Ipv4Addr) -> bool {
-        let (plain, mapped) = (address.octets(), address.to_ipv6_mapped().octets());
-        let wanted = if u16::from(self.family) == AddressFamily::INET.as_raw() {
-            &plain[..]
-        } else {
-            &mapped
-        };
-        self.id[4..].starts_with(wanted) && self.id[20..].starts_with(wanted)
+        self.addresses() == [address; 2]
     }
 }
 
 /// Aborts the TCP connections that have `address` at both ends. Needs `CAP_NET_ADMIN` and `CONFIG_INET_DIAG_DESTROY`. The kernel walks its
 /// whole socket table.
 pub fn abort_looped_connections(address: Ipv4Addr) -> io::Result<()> {
-    let (dump, destroy, mut buffer) = (open()?, open()?, vec![0; 1 << 16]);
+    let (destroy, states) = (open()?, !(1 << TCP_LISTEN | 1 << TCP_TIME_WAIT));
+    let found = find_map(0, states, |socket, _| {
+        let aborted = socket
+            .is_looped(address)
+            .then(|| socket.send(&destroy, (SOCK_DESTROY, 0), states));
+        aborted?.err()
+    });
+    found?.map_or(Ok(()), Err)
+}
+
+/// Whether a socket listens on `local`, and neither a handshake with a peer that `counts` nor a connection waits there. The kernel walks its
+/// whole socket table.
+pub fn is_idle_listener(local: SocketAddr, counts: impl Fn(IpAddr) -> bool) -> io::Result<bool> {
+    let mut listens = false;
+    let waiting = find_map(local.port(), 1 << TCP_LISTEN | 1 << TCP_SYN_RECV, |socket, queued| {
+        let [own, peer] = socket.addresses();
+        let is_listener = socket.state == TCP_LISTEN;
+        (own == local.ip() || own.is_unspecified()).then_some(())?;
+        listens |= is_listener;
+        (if is_listener { queued > 0 } else { counts(peer) }).then_some(())
+    });
+    Ok(waiting?.is_none() && listens)
+}
+
+/// Shows the sockets with these states to `visit`, each with the length of its receive or accept queue, until that returns a value.
+/// `port` is their own, or 0 for any.
+fn find_map<T>(port: u16, states: u32, mut visit: impl FnMut(TcpSocket, u32) -> Option<T>) -> io::Result<Option<T>> {
+    let (dump, mut buffer) = (open()?, vec![0; 1 << 16]);
     for family in [AddressFamily::INET, AddressFamily::INET6] {
-        let (family, state, id) = (family.as_raw().to_le_bytes()[0], 0, [0; ID_BYTES]);
-        let states = !(1 << TCP_LISTEN | 1 << TCP_TIME_WAIT);
+        let (family, state, mut id) = (family.as_raw().to_le_bytes()[0], 0, [0; ID_BYTES]);
+        id[..2].copy_from_slice(&port.to_be_bytes());
         TcpSocket { family, state, id }.send(&dump, (SOCK_DIAG_BY_FAMILY, NLM_F_DUMP), states)?;
         'dump: loop {
             let (length, _) = rustix::net::recv(&dump, &mut buffer[..], RecvFlags::empty())?;
@@ -117,8 +151,9 @@ pub fn abort_looped_connections(address: Ipv4Addr) -> io::Result<()> {
                 let Some(socket) = TcpSocket::parse(rest) else {
                     break 'dump;
                 };
-                if socket.is_looped(address) {
-                    socket.send(&destroy, (SOCK_DESTROY, 0), states)?;
+                let queued = rest.get(QUEUE_OFFSET..).and_then(<[u8]>::first_chunk);
+                if let Some(found) = visit(socket, queued.map_or(0, |bytes| u32::from_ne_bytes(*bytes))) {
+                    return Ok(Some(found));
                 }
                 rest = rest
                     .get(length.max(HEADER_BYTES).next_multiple_of(4)..)
@@ -126,7 +161,7 @@ pub fn abort_looped_connections(address: Ipv4Addr) -> io::Result<()> {
             }
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 fn open() -> io::Result<OwnedFd> {

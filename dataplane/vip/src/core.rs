@@ -121,6 +121,7 @@ pub struct Segment {
     /// When another host last answered.
     witness: Option<Duration>,
     witness_probed: Option<Duration>,
+    duplicate_probed: Option<Duration>,
     sent: Option<(Duration, Vec<Record>)>,
     pacer: Pacer,
     hook_timing: HookTiming,
@@ -146,6 +147,7 @@ impl Segment {
             cut_off: None,
             witness: None,
             witness_probed: None,
+            duplicate_probed: None,
             sent: None,
             pacer: Pacer::default(),
             hook_timing: HookTiming::default(),
@@ -368,6 +370,7 @@ impl Segment {
             actions.announcements.len() + actions.probes.len() + usize::from(actions.probe_witness),
             now,
         );
+        self.probe_for_duplicate(now);
         let unowned = self
             .addresses
             .values()
@@ -386,6 +389,20 @@ impl Segment {
         waiting
             .into_iter()
             .for_each(|address| address.send_deferred(actions, now));
+    }
+
+    /// Probes one address a second, when nothing else waits.
+    fn probe_for_duplicate(&mut self, now: Duration) {
+        if is_within(self.duplicate_probed, Duration::from_secs(1), now)
+            || self.addresses.values().any(Address::has_deferred)
+        {
+            return;
+        }
+        let due = (self.addresses.values_mut()).filter(|address| address.needs_duplicate_probe(now));
+        if let Some(address) = due.min_by_key(|address| address.last_packet()) {
+            address.defer_probe();
+            self.duplicate_probed = Some(now);
+        }
     }
 
     /// The addresses that belong on the interface.

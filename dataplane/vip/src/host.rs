@@ -102,6 +102,11 @@ impl Host {
         self.addresses.iter().any(|own| own.address == address)
     }
 
+    /// Whether something else has given an interface an IPv4 address.
+    pub(crate) fn has_ipv4(&self, interface: u32) -> bool {
+        (self.addresses.iter()).any(|own| own.interface == interface && own.address.is_ipv4())
+    }
+
     pub(crate) fn is_on_link(&self, interface: u32, address: IpAddr) -> bool {
         self.addresses
             .iter()

@@ -128,13 +128,20 @@ impl Leases {
 
     fn apply(&mut self, wanted: &BTreeMap<Lease, Option<Instant>>) {
         let Some(netlink) = &self.netlink else { return };
+        let mut anchored = BTreeSet::new();
         for lease @ &(interface, address) in wanted.keys() {
             // The kernel's renewal would add an expired address again, so the time is checked right before each one.
             if !self.needs_lease(lease, wanted[lease]) {
                 continue;
             }
             self.due.remove(lease);
-            if let Err(error) = netlink.lease(interface, address) {
+            let is_bare = matches!(&self.kernel.host, Some(Ok(host)) if address.is_ipv4() && !host.has_ipv4(interface));
+            let result = if is_bare && anchored.insert(interface) {
+                netlink.anchor(interface)
+            } else {
+                Ok(())
+            };
+            if let Err(error) = result.and_then(|()| netlink.lease(interface, address)) {
                 self.kernel.installed.remove(lease);
                 self.kernel
                     .failed

@@ -5,9 +5,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::Deref;
 
 pub(crate) use guideway_netlink::InterfaceAddress;
-use guideway_netlink::{LEASE_SECONDS, family, host_prefix};
+use guideway_netlink::{ANCHOR, LEASE_SECONDS, family, host_prefix};
 use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_REPLACE};
-use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, CacheInfo};
+use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, AddressScope, CacheInfo};
 use netlink_packet_route::neighbour::{NeighbourAddress, NeighbourAttribute, NeighbourMessage, NeighbourState};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 
@@ -46,6 +46,14 @@ impl Netlink {
             flags.set(AddressFlags::Noprefixroute, interface != LOOPBACK);
             message.attributes.push(AddressAttribute::Flags(flags));
         }
+        let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE;
+        self.request(RouteNetlinkMessage::NewAddress(message), flags, drop)
+    }
+
+    /// Adds [`ANCHOR`] for good.
+    pub(crate) fn anchor(&self, interface: u32) -> io::Result<()> {
+        let mut message = address_message(interface, ANCHOR.into());
+        message.header.scope = AddressScope::Host;
         let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE;
         self.request(RouteNetlinkMessage::NewAddress(message), flags, drop)
     }

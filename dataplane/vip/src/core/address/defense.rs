@@ -2,13 +2,26 @@
 
 use std::time::Duration;
 
-use super::{Address, Conflict, Context, Deferred, MoveReason, OLD_LEASE, Ownership, SILENCE, SLOW_PROBE};
+use super::{Address, Conflict, Context, Deferred, MoveReason, OLD_LEASE, Ownership, Phase, SILENCE, SLOW_PROBE};
 use crate::core::{Actions, is_within};
 
 /// How long an owner without a majority waits for a rival with a higher MAC address to yield.
 const RIVALRY: Duration = Duration::from_millis(700);
+/// The shortest time between an owner's probes for a host that has taken the address without announcing it.
+const DUPLICATE_PROBE: Duration = Duration::from_secs(5);
 
 impl Address {
+    /// Whether the node has announced the address, and has sent nothing for it for a while.
+    pub(in crate::core) fn needs_duplicate_probe(&self, now: Duration) -> bool {
+        matches!(self.phase, Phase::Owning { .. })
+            && self.is_announced()
+            && !is_within(self.last_packet(), DUPLICATE_PROBE, now)
+    }
+
+    pub(in crate::core) fn defer_probe(&mut self) {
+        self.deferred = Some(Deferred::Probe);
+    }
+
     /// Announces and defends an address that the node has owned since `since`.
     pub(super) fn announce(&mut self, since: Duration, is_alone: bool, context: &Context<'_>, actions: &mut Actions) {
         let now = context.now;
