@@ -8,6 +8,7 @@
 
 mod acl;
 mod format;
+mod forwarding;
 mod haproxy;
 mod keepalived;
 mod manifests;

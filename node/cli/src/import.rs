@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use guideway_import::{File, Format, Host, Options, SyntaxError};
+use guideway_import::{Diagnostic, File, Format, Host, Options, SyntaxError};
 use guideway_system::text::terminal;
 
 use super::exit::Failure;
@@ -26,6 +26,8 @@ pub(super) enum Task {
         /// HAProxy configuration to import with it; its wildcard binds listen on the virtual addresses
         #[arg(long, value_name = "FILE")]
         haproxy: Option<PathBuf>,
+        #[command(flatten)]
+        mode: Mode,
     },
     /// Print manifests for the stream servers of an nginx configuration; exits with 7 if a service is left out
     Nginx(Proxy),
@@ -33,6 +35,8 @@ pub(super) enum Task {
     Metallb {
         /// YAML file with MetalLB's resources or ConfigMap, or - for standard input
         file: PathBuf,
+        #[command(flatten)]
+        mode: Mode,
     },
 }
 
@@ -52,7 +56,19 @@ pub(super) struct Proxy {
     /// Keep servers on loopback addresses, because every node runs them
     #[arg(long)]
     allow_loopback: bool,
+    #[command(flatten)]
+    mode: Mode,
 }
+
+#[derive(Debug, Args)]
+pub(super) struct Mode {
+    /// With Auto, connections survive the loss of a node where they can. Default: Proxy, which behaves like the original
+    #[arg(long, value_name = "MODE", value_parser = ["Auto", "Proxy"])]
+    forwarding: Option<String>,
+}
+
+const AUTO_HINT: &str = "note: proxied connections end with their node; with --forwarding Auto they survive it where they can, but servers \
+                         then see the floating address as the source, and packets bypass the nodes' firewalls";
 
 /// Why the manifests are missing or incomplete.
 #[derive(Debug, thiserror::Error)]
@@ -80,12 +96,13 @@ pub(super) fn pointer(format: Format, file: &str) -> String {
 }
 
 pub(super) fn execute(task: Task) -> Result<(), Failure> {
-    let alone = |file: PathBuf, keepalived: Option<PathBuf>| Proxy {
+    let alone = |file: PathBuf, keepalived: Option<PathBuf>, mode: Mode| Proxy {
         file,
         addresses: Vec::new(),
         pool: None,
         allow_loopback: false,
         keepalived,
+        mode,
     };
     let (format, arguments) = match task {
         Task::Haproxy(arguments) => (Format::Haproxy, arguments),
@@ -93,9 +110,14 @@ pub(super) fn execute(task: Task) -> Result<(), Failure> {
         Task::Keepalived {
             file,
             haproxy: Some(haproxy),
-        } => (Format::Haproxy, alone(haproxy, Some(file))),
-        Task::Keepalived { file, haproxy: None } => (Format::Keepalived, alone(file, None)),
-        Task::Metallb { file } => (Format::Metallb, alone(file, None)),
+            mode,
+        } => (Format::Haproxy, alone(haproxy, Some(file), mode)),
+        Task::Keepalived {
+            file,
+            haproxy: None,
+            mode,
+        } => (Format::Keepalived, alone(file, None, mode)),
+        Task::Metallb { file, mode } => (Format::Metallb, alone(file, None, mode)),
     };
     let (name, bytes) = load(&arguments.file, format)?;
     let keepalived = arguments
@@ -114,7 +136,7 @@ pub(super) fn execute(task: Task) -> Result<(), Failure> {
         format,
         shares_loopback: arguments.allow_loopback,
     };
-    let import = guideway_import::import(
+    let mut import = guideway_import::import(
         format,
         File {
             name: &name,
@@ -124,18 +146,14 @@ pub(super) fn execute(task: Task) -> Result<(), Failure> {
         &host,
     )
     .map_err(ImportError::Syntax)?;
+    let needs_hint = arguments.mode.forwarding.is_none() && import.clone().use_auto();
+    if arguments.mode.forwarding.as_deref() == Some("Auto") {
+        import.use_auto();
+    }
     if !import.objects.is_empty() {
         print(&manifest::yaml(&import.objects).map_err(ImportError::Yaml)?)?;
     }
-    for diagnostic in &import.diagnostics {
-        let severity = if diagnostic.is_error { "error" } else { "warning" };
-        let line = format!(
-            "{}:{}: {severity}: {}",
-            diagnostic.file, diagnostic.line, diagnostic.message
-        );
-        // Without a standard error, the exit code still tells of an error.
-        drop(writeln!(io::stderr().lock(), "{}", terminal::field(&line)));
-    }
+    print_notes(&import.diagnostics, needs_hint);
     if !import.left_out.is_empty() {
         return Err(ImportError::LeftOut(import.left_out).into());
     }
@@ -150,6 +168,24 @@ pub(super) fn execute(task: Task) -> Result<(), Failure> {
         return Err(ImportError::NoService { file: name, expected }.into());
     }
     Ok(())
+}
+
+fn print_notes(diagnostics: &[Diagnostic], needs_hint: bool) {
+    let lines = diagnostics.iter().map(
+        |Diagnostic {
+             file,
+             line,
+             is_error,
+             message,
+         }| {
+            let severity = if *is_error { "error" } else { "warning" };
+            format!("{file}:{line}: {severity}: {message}")
+        },
+    );
+    for line in lines.chain(needs_hint.then(|| AUTO_HINT.to_owned())) {
+        // Without a standard error, the exit code still tells of an error.
+        drop(writeln!(io::stderr().lock(), "{}", terminal::field(&line)));
+    }
 }
 
 /// The name and contents of a file that is not of another format.

@@ -6,7 +6,7 @@ use guideway_client::addresses::GROUP;
 use guideway_client::{self as client, Client, RequestError};
 use guideway_model::resource::AddressRange;
 use guideway_system::text::percent::encoded;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::exit::Failure;
 use super::format::OutputArg;
@@ -27,6 +27,15 @@ pub(super) enum Task {
         /// Addresses, CIDRs or ranges such as 192.0.2.100-192.0.2.109
         #[arg(required = true, value_delimiter = ',', value_parser = address_range)]
         addresses: Vec<AddressRange>,
+    },
+    /// Change the forwarding mode of a pool's routes that set none; open connections keep theirs
+    Set {
+        /// Name of the IPAddressPool
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        name: String,
+        /// With Auto, connections survive the loss of a node where they can; forwarded packets bypass the nodes' firewalls
+        #[arg(long, value_name = "MODE", value_parser = ["Auto", "Proxy"])]
+        forwarding: String,
     },
     /// List the pools, with their addresses and how many are in use
     List(OutputArg),
@@ -91,6 +100,9 @@ pub(super) async fn execute(client: &Client, task: &Task) -> Result<(), Failure>
     print(&match task {
         Task::Create(args) => create(client, args).await?,
         Task::Add { name, addresses } => change(client, name, addresses, &[]).await?,
+        Task::Set { name, forwarding } => {
+            patch(client, name, &json!({"spec": {"defaultForwardingMode": forwarding}})).await?
+        }
         Task::List(format) => get::all_of(client, "ipaddresspools", format.output).await?,
         Task::Remove { name, addresses } if addresses.is_empty() => delete(client, name).await?,
         Task::Remove { name, addresses } => change(client, name, &[], addresses).await?,
@@ -118,14 +130,18 @@ async fn change(
     }
     let kept = stored.iter().filter(|range| !removed.contains(range));
     let addresses = Vec::from_iter(kept.chain(added.iter().filter(|range| !stored.contains(range))));
-    let patch =
-        json!({"metadata": {"resourceVersion": pool["metadata"]["resourceVersion"]}, "spec": {"addresses": addresses}});
-    client::warn(
-        &client
-            .merge_patch(&format!("{}?fieldManager={MANAGER}", path(name)), &patch)
-            .await?
-            .1,
-    );
+    let metadata = json!({"resourceVersion": pool["metadata"]["resourceVersion"]});
+    patch(
+        client,
+        name,
+        &json!({"metadata": metadata, "spec": {"addresses": addresses}}),
+    )
+    .await
+}
+
+async fn patch(client: &Client, name: &str, patch: &Value) -> Result<String, PoolError> {
+    let path = format!("{}?fieldManager={MANAGER}", path(name));
+    client::warn(&client.merge_patch(&path, patch).await?.1);
     Ok(format!("ipaddresspool.guideway.dev/{name} configured\n"))
 }
 
