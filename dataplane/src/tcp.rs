@@ -8,6 +8,7 @@ mod full_endpoints;
 mod handover;
 mod interest;
 mod kernel_handover;
+mod lasting;
 mod leases;
 mod listing;
 mod pipe;

@@ -31,6 +31,16 @@ pub trait KernelForwarding: Send + Sync {
     fn takes_route(&self, socket: SocketKey, pool: PoolNumber) -> bool;
     /// Where one of them connects from.
     fn source(&self, socket: SocketKey, pool: PoolNumber, client: IpAddr, endpoint: SocketAddr) -> Source;
+    /// Whether a new connection of a route in mode Auto should wait, because [`KernelForwarding::takes_route`] may be about to become
+    /// true. That lasts for at most two seconds from the first call.
+    fn is_undecided(&self, _socket: SocketKey, _pool: PoolNumber) -> bool {
+        false
+    }
+    /// Tells the other nodes of lasting connections, so that they can reset the clients if this node is lost. Returns false, and takes
+    /// none of the changes, if it would block.
+    fn list_connections(&self, _changes: &[ProxiedConnection]) -> bool {
+        true
+    }
     /// Whether an address fails over between the nodes.
     fn is_floating(&self, address: IpAddr) -> bool;
     /// Whether a segment for this socket has passed the BPF program lately.
@@ -53,6 +63,21 @@ pub trait KernelForwarding: Send + Sync {
         source: SocketAddr,
         idle_timeout: Duration,
     ) -> Result<(Box<dyn KernelFlow>, Traffic), HandoverError>;
+}
+
+/// A change for [`KernelForwarding::list_connections`].
+#[derive(Clone, Debug)]
+pub struct ProxiedConnection {
+    /// The other end of the socket; with the PROXY protocol, the sender of the header.
+    pub client: SocketAddr,
+    /// The address that it has connected to.
+    pub local: SocketAddr,
+    /// The listener.
+    pub listener: Arc<ListenerName>,
+    /// `namespace/name` of the route; empty without one.
+    pub route: Arc<str>,
+    /// False once it has ended, or has been handed over.
+    pub is_open: bool,
 }
 
 /// The result of [`KernelForwarding::source`].

@@ -9,6 +9,7 @@
 #include "open.h"
 #include "parse.h"
 #include "probes.h"
+#include "proxied.h"
 #include "quic.h"
 #include "records.h"
 #include "second_chance.h"
@@ -53,6 +54,8 @@ GLOBAL int forward_unknown(struct __sk_buff *skb)
 	struct floating *address = map_lookup(&addresses, &p->tuple.destination);
 	if (!address)
 		return TC_ACT_UNSPEC;
+	if (p->tcp_flags > TCP_SYN)
+		follow_sample(skb);
 	if (c->flags & HAS_HANDOVERS && p->tcp_flags != TCP_SYN && address->flags & (HANDS_OVER | SOURCE) && has_connection(skb)) {
 		note_segment(skb);
 		return deliver(skb, address->flags);
@@ -80,11 +83,15 @@ GLOBAL int forward_unknown(struct __sk_buff *skb)
 		return is_forwarded ? forward_stray(skb) : address->flags & HANDS_OVER ? follow_proxied_datagram(skb) : TC_ACT_UNSPEC;
 	if (is_forwarded && has_valid_cookie(skb) && !has_connection(skb))
 		return restore_syn(skb) ? drop(MALFORMED) : CONTINUE_WITH(OPEN_FLOW);
-	int may_pass_on = address->candidates && p->ttl > 1;
+	if (is_opening)
+		return deliver_syn(skb, address->flags);
+	volatile u64 may_pass_on = address->candidates && p->ttl > 1;
+	if (address->flags & HAS_LOST)
+		report_stray(skb, may_pass_on);
 	/* It may be an endpoint's reply whose record is late, and the host's stack would reset it. */
-	if (!is_opening && !is_forwarded && !may_pass_on && address->nat_ports.count && !socket_state(skb))
+	if (!is_forwarded && !may_pass_on && address->nat_ports.count && !socket_state(skb))
 		return drop(NO_MAPPING);
-	if (is_opening || (!is_forwarded && !may_pass_on) || has_connection(skb))
+	if ((!is_forwarded && !may_pass_on) || has_connection(skb))
 		return deliver(skb, address->flags);
 	/* The host's stack would reset the connection, which may yet be repaired. */
 	return may_pass_on ? pass_on(skb, s, address) : forward_stray(skb);
@@ -164,7 +171,11 @@ SECTION("classifier") int forward(struct __sk_buff *skb)
 	volatile u64 is_looped = skb->mark == MARK_LOOPED;
 	if (is_looped) {
 		skb->mark = 0;
-	} else if (skb->pkt_type != PACKET_HOST && skb->mark != MARK_RETRANSMITTED) {
+	} else if (skb->mark == MARK_RETRANSMITTED) {
+		/* It has no MAC addresses, and may go on to the proxy. */
+		skb->mark = 0;
+		change_type(skb, PACKET_HOST);
+	} else if (skb->pkt_type != PACKET_HOST) {
 		u64 ifindex = skb->ifindex;
 		return skb->mark == MARK_PROBE && !map_delete(&pending_probes, &ifindex) ? TC_ACT_SHOT : TC_ACT_UNSPEC;
 	}
@@ -279,7 +290,7 @@ SECTION("classifier") int probe(struct __sk_buff *skb)
 	return receive(skb, MARK_PROBE);
 }
 
-/* Receives a SYN that user space repeats for a client that was answered with a cookie, or that was held for a lease. */
+/* Receives a SYN that user space repeats for a client that was answered with a cookie, or that was held. */
 SECTION("classifier") int retransmit(struct __sk_buff *skb)
 {
 	return receive(skb, MARK_RETRANSMITTED);

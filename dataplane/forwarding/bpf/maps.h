@@ -168,6 +168,7 @@ struct hop {
 };
 
 enum address_flag { FORWARDED = 1, SOURCE = 2, LOCAL = 4, HOME = 8, EXCLUSIVE = 16, HELD = 64, HANDS_OVER = 128 };
+enum { HAS_UNDECIDED = 256, HAS_LOST = 512 };
 
 struct floating {
 	u32 flags, ifindex, candidates;
@@ -175,7 +176,7 @@ struct floating {
 	struct port_span nat_ports;
 };
 
-enum { MAX_SOURCES = 64, MAX_PEERS = 15, WINDOW = 1024, CURSORS = 4096, MAX_TABLES = 16384, MAX_ROUTES = 16384 };
+enum { MAX_SOURCES = 64, SOURCE_LISTS = 256, MAX_PEERS = 15, WINDOW = 1024, CURSORS = 4096, MAX_TABLES = 16384, MAX_ROUTES = 16384 };
 
 struct sources {
 	u64 count;
@@ -236,6 +237,7 @@ struct last_segment {
 };
 
 enum event_kind { EVENT_REFUSED, EVENT_ABORTED, EVENT_TOO_BIG, EVENT_PROBE, EVENT_PEER_PROBE, EVENT_FLOOD };
+enum { EVENT_UNDECIDED = 6, EVENT_SYN, EVENT_SYN_ANSWERED, EVENT_STRAY };
 
 struct event {
 	struct tuple tuple;
@@ -249,7 +251,7 @@ enum counter {
 	ACL_DENIED, BANNED, RATE_LIMITED, CONNECTION_LIMIT, ENDPOINT_LIMIT, NO_ENDPOINT, REJECTED_SHARE, CONFLICT,
 	RECORDS_SENT, RECORDS_ACCEPTED, RECORDS_FORGED, RECORDS_REPLAYED, SECOND_CHANCES, EVENTS_LOST,
 	COOKIES_SENT, COOKIES_ACCEPTED, STATELESS, CLIENT_PORT_CONFLICT, CHALLENGE_ACKS, NO_LEASE,
-	PATH_MTU_ERRORS, FRAGMENTS_HELD, PACKETS_SPLIT, PORTS_RECLAIMED, TIME_WAIT_RESETS, CONGESTION_MARKED, COUNTERS
+	PATH_MTU_ERRORS, FRAGMENTS_HELD, PACKETS_SPLIT, PORTS_RECLAIMED, TIME_WAIT_RESETS, CONGESTION_MARKED, UNDECIDED, COUNTERS
 };
 
 enum packet_kind { PLAIN, FIRST_FRAGMENT, LATER_FRAGMENT, ICMP_ERROR };
@@ -351,7 +353,8 @@ MAP(allowances, MAP_HASH, u32, struct allowance, MAX_TABLES, BPF_F_NO_PREALLOC);
 MAP(usages, MAP_HASH, u32, struct usage, MAX_TABLES, BPF_F_NO_PREALLOC);
 /* By the lowest bit of the epoch. */
 MAP(cookie_keys, MAP_ARRAY, u32, struct cookie_key, 2, 0);
-MAP(sources, MAP_ARRAY, u32, struct sources, 2, 0);
+/* Lists of this node's source addresses: all of IPv4, all of IPv6, and then those of each network (src/engine/source_choice.rs). */
+MAP(sources, MAP_ARRAY, u32, struct sources, SOURCE_LISTS, 0);
 MAP(cursors, MAP_ARRAY, u32, u64, CURSORS, 0);
 MAP(turns, MAP_ARRAY, u32, u64, MAX_TABLES, 0);
 MAP(peers, MAP_ARRAY, u32, struct peer, MAX_PEERS, 0);
@@ -369,6 +372,8 @@ MAP(flow_index, MAP_HASH, u64, u32, 1, 0);
 MAP(listeners, MAP_HASH, struct key, struct listener, 1, BPF_F_NO_PREALLOC);
 /* Pins, and the UDP flows that the proxy had when their route changed its mode. */
 MAP(pins, MAP_HASH, struct tuple, struct key, 1, BPF_F_NO_PREALLOC);
+/* The index in `sources` of each endpoint that only some of its family's source addresses reach. */
+MAP(endpoint_sources, MAP_HASH, union address, u32, 1, BPF_F_NO_PREALLOC);
 MAP(counts, MAP_HASH, struct key, s64, 1, BPF_F_NO_PREALLOC);
 MAP(rates, MAP_LRU_HASH, struct key, u64, 1, 0);
 /* As `rates`, but each listener adds to it only at its own pace, so that a flood on one evicts nothing of the others. */

@@ -98,6 +98,9 @@ GLOBAL int clamp_mss(struct __sk_buff *skb, u32 mtu)
 	s->mtu = mtu;
 	if (p->kind != PLAIN || load_tcp_header(skb, s))
 		return 0;
+	/* The MSS is usually the first option, and small enough. */
+	if (s->high == TCP_HEADER || (s->buffer.bytes[TCP_HEADER] == OPTION_MSS && swap16(s->buffer.shorts[TCP_HEADER / 2 + 1]) + TCP_HEADER + (p->is_ipv6 ? 40U : 20U) <= s->mtu))
+		return 0;
 	volatile u64 before = sum_tcp_header();
 	clamp_options(s->mtu - TCP_HEADER - (p->is_ipv6 ? 40 : 20));
 	return store_tcp_header(skb, before);

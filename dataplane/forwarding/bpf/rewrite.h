@@ -224,6 +224,33 @@ GLOBAL int route_reply(struct __sk_buff *skb, u32 slot)
 	return 0;
 }
 
+/* The lower MTU of the interfaces by which the packet has arrived and leaves. */
+GLOBAL int mtu_of_links(struct __sk_buff *skb)
+{
+	SCRATCH(PACKET, 0);
+	const u32 *mtu = element(&mtus, skb->ifindex);
+	if (!mtu)
+		return config.min_mtu;
+	volatile u64 of_ingress = *mtu;
+	mtu = map_lookup(&mtus, &s->hop.ifindex);
+	if (!mtu)
+		return config.min_mtu;
+	u64 of_egress = *mtu;
+	opaque(of_egress);
+	return of_egress < of_ingress ? of_egress : of_ingress;
+}
+
+/* Drops a reply that has no route. It must not count as a sign that the flow works. */
+GLOBAL int drop_unrouted_reply(u32 slot)
+{
+	struct flow *f = element(&flows, slot);
+	if (f && f->packets[FROM_ENDPOINT]) {
+		__sync_fetch_and_add(&f->packets[FROM_ENDPOINT], -1);
+		clear_flags(f, ACTIVE << FROM_ENDPOINT);
+	}
+	return drop(NO_ROUTE);
+}
+
 /* Sends the packet of a flow on its way. */
 GLOBAL int send(struct __sk_buff *skb, u32 slot, u32 from)
 {
@@ -246,7 +273,7 @@ GLOBAL int send(struct __sk_buff *skb, u32 slot, u32 from)
 		reverse(&s->translated, &f->mapping.client);
 		route_reply(skb, s->slot);
 		if (!s->hop.ifindex)
-			return drop(NO_ROUTE);
+			return drop_unrouted_reply(s->slot);
 	}
 	untag(skb);
 	volatile u64 is_split = direction == FROM_ENDPOINT && (f->flags & SLOW_REPLIES || wire_length(skb, &s->packet) > c->min_mtu) &&
@@ -267,9 +294,10 @@ GLOBAL int send(struct __sk_buff *skb, u32 slot, u32 from)
 	}
 	if (is_split)
 		return CONTINUE_WITH(SPLIT_REPLY);
-	/* An endpoint on this node would send segments for loopback's MTU. */
-	if (s->packet.tcp_flags == TCP_SYN && (s->hop.ifindex == LOOPBACK || f->flags & SLOW_REPLIES))
-		clamp_mss(skb, mtu_toward_client(s->slot, c->min_mtu));
+	/* A frame above the MTU of a link is lost before the node can answer it with ICMP. With DirectReturn, the SYN limits only the
+	 * replies, which do not pass the node. */
+	if (s->packet.tcp_flags & TCP_SYN && f->mapping.mode == MODE_NAT)
+		clamp_mss(skb, direction == FROM_CLIENT ? mtu_toward_client(s->slot, mtu_of_links(skb)) : mtu_of_links(skb));
 	if (s->hop.ifindex == LOOPBACK)
 		return redirect_to_host(skb);
 	if (direction == FROM_CLIENT)

@@ -63,11 +63,23 @@ GLOBAL int try_port(u32 choice)
 	return slot == NONE || compare_idle(slot);
 }
 
+/* The index in `sources` for the endpoint of `scratch.mapping`. */
+GLOBAL int source_list(void)
+{
+	SCRATCH(PACKET, 0);
+	const u32 *list = map_lookup(&endpoint_sources, &s->mapping.reply.source);
+	if (!list)
+		return s->packet.is_ipv6;
+	u32 index = *list;
+	opaque(index);
+	return index;
+}
+
 /* Makes one of this node's addresses the source of `scratch.mapping`. */
 GLOBAL int use_own_source(u32 choice)
 {
 	SCRATCH(PACKET, 0);
-	const struct sources *own = element(&sources, s->packet.is_ipv6);
+	const struct sources *own = element(&sources, source_list());
 	if (!own || !own->count)
 		return 0;
 	u64 index = choice % own->count;

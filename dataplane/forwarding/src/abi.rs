@@ -456,8 +456,13 @@ pub(crate) const SPARE: u32 = 0;
 pub(crate) const TCP: u8 = 6;
 pub(crate) const UDP: u8 = 17;
 pub(crate) const TCP_SYN: u32 = 2;
+pub(crate) const TCP_RST: u32 = 4;
 /// The protocol byte of the keys of UDP flows that stay with the proxy.
 pub(crate) const PROXIED_KEY: u8 = 0xff;
+/// The kind of a key in `listeners` whose SYNs wait for the decision of mode Auto.
+pub(crate) const UNDECIDED_KEY: u8 = 0xfe;
+/// The entries of the map `sources`.
+pub(crate) const SOURCE_LISTS: usize = 256;
 
 pub(crate) mod mode {
     pub(crate) const NAT: u8 = 1;
@@ -596,6 +601,10 @@ pub(crate) mod address_flag {
     pub(crate) const HELD: u32 = 64;
     /// Its proxied connections may be handed over.
     pub(crate) const HANDS_OVER: u32 = 128;
+    /// It has a listener whose SYNs wait for the decision of mode Auto.
+    pub(crate) const HAS_UNDECIDED: u32 = 256;
+    /// A lost node had proxied connections on it.
+    pub(crate) const HAS_LOST: u32 = 512;
 }
 
 /// The kinds and host flags of the map `return_paths`, and the ports of its probes (`bpf/transparent.h`).
@@ -618,6 +627,10 @@ pub(crate) mod event {
     pub(crate) const PROBE: u32 = 3;
     pub(crate) const PEER_PROBE: u32 = 4;
     pub(crate) const FLOOD: u32 = 5;
+    pub(crate) const UNDECIDED: u32 = 6;
+    pub(crate) const SYN: u32 = 7;
+    pub(crate) const SYN_ANSWERED: u32 = 8;
+    pub(crate) const STRAY: u32 = 9;
 }
 
 /// [`TraceFilter::flags`], [`TraceEvent::kind`] and [`TraceEvent::action`].
@@ -690,11 +703,12 @@ pub(crate) enum Counter {
     PortsReclaimed,
     TimeWaitResets,
     CongestionMarked,
+    Undecided,
 }
 
 impl Counter {
     /// Every counter, with its label in metrics.
-    pub(crate) const ALL: [(Counter, &str); 36] = [
+    pub(crate) const ALL: [(Counter, &str); 37] = [
         (Counter::NoMapping, "no_mapping"),
         (Counter::Malformed, "malformed"),
         (Counter::OrphanFragment, "orphan_fragment"),
@@ -731,6 +745,7 @@ impl Counter {
         (Counter::PortsReclaimed, ""),
         (Counter::TimeWaitResets, ""),
         (Counter::CongestionMarked, "congestion_marked"),
+        (Counter::Undecided, "undecided"),
     ];
 }
 

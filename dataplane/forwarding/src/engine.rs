@@ -15,6 +15,7 @@ mod leases;
 mod listener_probes;
 mod listener_sources;
 mod listeners;
+mod liveness;
 mod local_endpoints;
 mod namespace_shares;
 mod peer_clock;
@@ -29,7 +30,10 @@ mod routes;
 mod running;
 mod second_chance;
 mod services;
+mod source_choice;
 mod stream_source;
+mod syn_samples;
+mod tickles;
 mod traces;
 mod transparent;
 
@@ -47,6 +51,7 @@ use guideway_plan::pin::Pins;
 use guideway_plan::plan::{ListenerName, PoolId};
 use rustix::time::{ClockId, clock_gettime};
 
+use self::auto::AutoModes;
 use self::endpoint_probes::EndpointProbes;
 use self::floods::Floods;
 use self::flow_table::{FlowTable, import_new};
@@ -59,10 +64,13 @@ pub(crate) use self::proxy_sources::ProxySources;
 pub(crate) use self::routes::Routes;
 use self::running::Running;
 pub(crate) use self::services::{AutoKey, Services};
+use self::tickles::Tickles;
+use crate::connections::SharedList;
 use crate::kernel::{Attachments, LoadError, Slots};
 use crate::lifetime::SECOND;
 use crate::metrics::Metrics;
 use crate::problem::HostProblem;
+use crate::session::MoveCounts;
 use crate::settings::{Cluster, Config};
 
 /// The desired state, from the node and its peers.
@@ -100,8 +108,11 @@ pub(crate) struct Inputs {
     has_source_pool: [bool; 2],
     /// Counts a session that the proxy of another node or process has admitted.
     pub(crate) readmit: Option<Readmit>,
-    /// The services in mode Auto that are forwarded.
-    auto_nat: BTreeSet<AutoKey>,
+    auto: AutoModes,
+    pub(crate) connections: SharedList,
+    tickles: Tickles,
+    /// The port of each peer's transport.
+    pub(crate) peer_ports: BTreeMap<NodeId, u16>,
     peers: BTreeMap<NodeId, Peer>,
     /// When the peers' timeouts were last checked.
     connections_updated: i64,
@@ -180,7 +191,10 @@ impl Engine {
                 shares_path_mtus: false,
                 has_source_pool: [false; 2],
                 readmit: None,
-                auto_nat: BTreeSet::new(),
+                auto: AutoModes::default(),
+                connections: SharedList::new(random()),
+                tickles: Tickles::default(),
+                peer_ports: BTreeMap::new(),
                 peers: BTreeMap::new(),
                 connections_updated: now(),
             },
@@ -215,14 +229,28 @@ impl Engine {
         inputs.peers.retain(|node, _| cluster.peers.contains_key(node));
         inputs.local.retain(|address| cluster.addresses.contains_key(address));
         inputs.local.extend(&cluster.held);
-        self.lost_addresses
-            .extend(inputs.cluster.held.difference(&cluster.held));
+        inputs.connections.lock().floating = cluster.addresses.keys().copied().collect();
+        for address in inputs.cluster.held.difference(&cluster.held) {
+            self.lost_addresses.insert(*address);
+            inputs.tickles.forget_resets(*address);
+            (self.running.iter_mut()).for_each(|running| running.flows.takeovers.forget(*address));
+        }
         self.lost_addresses.retain(|address| !cluster.held.contains(address));
         let sources = cluster.addresses.iter().filter(|(_, floating)| floating.home.is_some());
         inputs.has_source_pool =
             [false, true].map(|is_ipv4| sources.clone().any(|(source, _)| source.is_ipv4() == is_ipv4));
         inputs.cluster = cluster;
         self.is_stale = true;
+    }
+
+    pub(crate) fn move_counts(&self, address: IpAddr) -> MoveCounts {
+        let running = self.running.as_ref();
+        let (resumed, unconfirmed) = running.map_or((0, 0), |running| running.flows.takeovers.counts(address));
+        MoveCounts {
+            resumed,
+            unconfirmed,
+            reset: self.inputs.tickles.resets(address),
+        }
     }
 
     pub(crate) fn set_pins(&mut self, pins: Arc<Pins>) {
@@ -276,6 +304,10 @@ impl Engine {
         let Some(running) = self.running.as_mut().filter(|_| self.is_stale) else {
             return;
         };
+        running.program.choose_sources(&self.inputs);
+        self.update_auto();
+        self.inputs.update_tickles();
+        let Some(running) = &mut self.running else { return };
         running.flows.request_full_sweep();
         let result = running.program(&self.inputs).map_err(LoadError::from);
         let result = result.and_then(|()| {
@@ -295,6 +327,10 @@ impl Engine {
         );
         running.program.has_failed |= result.is_err();
         running.update_error = result.err().map(|error| error.to_string());
+        running.endpoint_probes.expect_changes();
+        if !self.is_standing_by {
+            (running.endpoint_probes).probe_from_sources(&mut running.program, &self.inputs);
+        }
     }
 
     fn load(&mut self, slots: u32) -> Result<(), LoadError> {
@@ -305,6 +341,7 @@ impl Engine {
         if let Some(key) = self.inherited_key.take() {
             running.program.inherit_keys(&self.inputs, key)?;
         }
+        running.program.choose_sources(&self.inputs);
         running.program(&self.inputs)?;
         if let Some(inherited) = &self.inherited {
             running
@@ -322,7 +359,7 @@ impl Engine {
                 .proxy_sources(&running.program, &self.inputs)
                 .map(Arc::new),
         );
-        self.running = Some(running);
+        (self.running, self.is_stale) = (Some(running), true);
         self.loaded.notify_all();
         Ok(())
     }
@@ -355,8 +392,10 @@ impl Engine {
         self.is_stale |= !self.is_standing_by && self.inputs.update_connections(now());
         if let Some(running) = self.running.as_mut().filter(|_| !self.is_standing_by) {
             self.is_stale |= running.peer_probes.probe_peers(&mut running.program, &self.inputs);
+            self.is_stale |= self.inputs.update_liveness(&mut running.program) | self.inputs.update_tickles();
         }
         self.reconcile(false);
+        self.update_connection_list();
         self.update_problems();
         self.sync_traces();
         let Some(running) = &mut self.running else { return };
@@ -365,6 +404,7 @@ impl Engine {
             running.flows.stream.log.keep_for_absent_peer(now());
         }
         running.flows.stream.log.trim(now());
+        running.flows.takeovers.expire(now());
         if !self.is_standing_by {
             running.flows.close_quic_flows(&mut running.program, &self.inputs);
             running.flows.orphans.probe(&mut running.program, &self.inputs);
@@ -386,6 +426,15 @@ impl Engine {
                 &self.inputs,
             ));
         }
+        self.follow_probes();
+    }
+
+    fn update_connection_list(&self) {
+        let mut list = self.inputs.connections.lock();
+        list.trim(now());
+        let replicas = self.inputs.peers.values().map(|peer| peer.connections.open.len());
+        let counts = [list.len(), replicas.sum(), self.inputs.tickles.len()];
+        (self.metrics.connections.iter().zip(counts)).for_each(|(gauge, count)| gauge.set(count as f64));
     }
 
     /// Takes the result of a survey, and restores the filters, rules and routes that something else has removed.

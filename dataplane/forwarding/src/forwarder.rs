@@ -1,6 +1,7 @@
 //! The forwarder of a node.
 
 mod handover;
+mod proxied;
 mod threads;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +25,7 @@ use guideway_plan::session::{LocalSessionId, SessionDetail, SessionRow};
 use guideway_plan::{NodeId, Plan};
 use rustix::event::{EventfdFlags, eventfd};
 
+use crate::connections::SharedList;
 use crate::engine::{Engine, ProxySources, Services, now};
 use crate::kernel::{LoadError, Slots, TestRun};
 use crate::problem::{HostProblem, ProbeResults};
@@ -41,6 +43,7 @@ pub struct Forwarder {
 struct Shared {
     engine: Mutex<Engine>,
     proxy_sources: Arc<ArcSwapOption<ProxySources>>,
+    connections: SharedList,
     sessions: AtomicU64,
     is_idle: AtomicBool,
     /// A copy of the engine's, which can be read while the program is being loaded.
@@ -77,6 +80,7 @@ impl Forwarder {
         let engine = Engine::new(config);
         let shared = Arc::new(Shared {
             proxy_sources: Arc::clone(&engine.proxy_sources),
+            connections: engine.inputs.connections.clone(),
             engine: Mutex::new(engine),
             sessions: AtomicU64::new(0),
             is_idle: AtomicBool::new(false),
@@ -133,7 +137,8 @@ impl Forwarder {
         self.shared.engine().auto_candidates()
     }
 
-    /// Forwards these listeners in mode Auto, and leaves the others to the proxy. Call [`Forwarder::set_proxied_flows`] first.
+    /// Forwards these UDP listeners in mode Auto, and leaves the others to the proxy. Call [`Forwarder::set_proxied_flows`] first. TCP
+    /// listeners follow their decision without this call.
     pub fn set_auto_nat(&self, listeners: BTreeSet<SocketKey>) {
         self.shared.engine().set_auto_nat(listeners);
     }
@@ -219,7 +224,7 @@ impl Forwarder {
 
     /// The MySQL endpoints of NAT and Auto routes, each with a source address of this node and a port that no flow uses.
     pub fn mysql_paths(&self) -> BTreeMap<(SocketAddr, IpAddr), u16> {
-        self.shared.engine().inputs.mysql_paths()
+        self.shared.engine().mysql_paths()
     }
 
     /// Replaces the endpoints whose server refuses a NAT source address, with that address and the server's message.

@@ -4,12 +4,13 @@ mod delivery;
 mod offload;
 mod transparent;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 pub(crate) use guideway_netlink::LOOPBACK;
-use guideway_netlink::{Link, Netlink, Route, RouteEntry};
+use guideway_netlink::{InterfaceAddress, Link, Netlink, Route, RouteEntry};
 
 pub(crate) use self::delivery::LocalDelivery;
 pub(crate) use self::transparent::{Selector, TransparentDelivery};
@@ -30,6 +31,8 @@ pub(crate) struct Host {
     pub(crate) interfaces: BTreeMap<u32, Interface>,
     /// The addresses of all interfaces, without floating, loopback and link-local ones.
     pub(crate) addresses: BTreeSet<IpAddr>,
+    /// The addresses of `interfaces`, with their prefixes.
+    pub(crate) subnets: Vec<InterfaceAddress>,
     /// The NICs below them that have large receive offload.
     pub(crate) lro: Vec<String>,
     pub(crate) has_vrf: bool,
@@ -41,6 +44,8 @@ pub(crate) struct Host {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Path {
     pub(crate) hop: Hop,
+    /// The address itself, or its router.
+    pub(crate) neighbor: IpAddr,
     /// Whether the address is on the interface's segment.
     pub(crate) is_on_link: bool,
     /// The node's own address toward it.
@@ -52,6 +57,7 @@ impl Path {
     pub(crate) fn local(address: IpAddr) -> Path {
         Path {
             hop: Hop::new(LOOPBACK, None),
+            neighbor: address,
             is_on_link: false,
             own: Some(address),
         }
@@ -89,7 +95,11 @@ impl Host {
             }
         }
         let lasting = addresses.iter().filter(|own| !own.is_lease).map(|own| own.address);
+        let is_listed = |own: &&InterfaceAddress| {
+            (interfaces.get(&own.interface)).is_some_and(|interface| interface.addresses.contains(&own.address))
+        };
         Ok(Host {
+            subnets: addresses.iter().filter(is_listed).copied().collect(),
             addresses: lasting
                 .filter(|own| !own.is_loopback() && !is_link_local(*own))
                 .collect(),
@@ -105,33 +115,44 @@ impl Host {
         let route: Route = netlink.route(address)?;
         self.interfaces.contains_key(&route.interface).then(|| Path {
             hop: Hop::new(route.interface, Some(route.gateway.unwrap_or(address))),
+            neighbor: route.gateway.unwrap_or(address),
             is_on_link: route.gateway.is_none(),
             own: route.source,
         })
     }
 
-    /// The interface toward the clients of a floating address: the pool's, the one on its subnet, or that of the default route.
-    pub(crate) fn client_interface(&self, netlink: &Netlink, address: IpAddr, named: Option<&str>) -> Option<u32> {
+    /// The most specific of the host's subnets that contains an address.
+    pub(crate) fn subnet_of(&self, address: IpAddr) -> Option<InterfaceAddress> {
+        let has_carrier = |index| self.interfaces.get(&index).is_some_and(|found| found.has_carrier);
+        let subnets = self.subnets.iter().filter(|own| own.subnet_contains(address));
+        subnets
+            .max_by_key(|own| (own.prefix, has_carrier(own.interface)))
+            .copied()
+    }
+
+    pub(crate) fn interface_named(&self, name: &str) -> Option<u32> {
         let mut interfaces = self.interfaces.iter();
-        if let Some((index, _)) = interfaces.find(|(_, interface)| Some(interface.name.as_str()) == named) {
-            return Some(*index);
-        }
-        // The address itself may be local, so its neighbour stands in for it.
-        let (neighbour, nowhere): (IpAddr, IpAddr) = match address {
-            IpAddr::V4(address) => (
-                Ipv4Addr::from_bits(address.to_bits() ^ 1).into(),
-                Ipv4Addr::new(240, 0, 0, 1).into(),
-            ),
-            IpAddr::V6(address) => (
-                Ipv6Addr::from_bits(address.to_bits() ^ 1).into(),
-                Ipv6Addr::new(0x3fff, 0xfff, 0, 0, 0, 0, 0, 1).into(),
-            ),
+        interfaces.find_map(|(index, interface)| (interface.name == name).then_some(*index))
+    }
+
+    /// The interface toward the clients of a floating address: the pool's, the one on its subnet, that of its route, or that of the
+    /// default route. The kernel is not asked for the address itself, because its answer changes while the node holds it.
+    pub(crate) fn client_interface(&self, netlink: &Netlink, address: IpAddr, named: Option<&str>) -> Option<u32> {
+        let routed = || {
+            let usable =
+                (self.routes.iter()).filter(|route| route.is_main && self.interfaces.contains_key(&route.interface));
+            let matching = usable.filter(|route| route.prefix > 0 && route.contains(address));
+            let best = matching.min_by_key(|route| (Reverse(route.prefix), route.metric));
+            best.map(|route| route.interface)
         };
-        let paths = [address, neighbour, nowhere].into_iter();
-        paths
-            .filter_map(|target| self.path(netlink, target))
-            .map(|path| path.hop.ifindex)
-            .next()
+        let nowhere: IpAddr = match address {
+            IpAddr::V4(_) => Ipv4Addr::new(240, 0, 0, 1).into(),
+            IpAddr::V6(_) => Ipv6Addr::new(0x3fff, 0xfff, 0, 0, 0, 0, 0, 1).into(),
+        };
+        (named.and_then(|name| self.interface_named(name)))
+            .or_else(|| Some(self.subnet_of(address)?.interface))
+            .or_else(routed)
+            .or_else(|| Some(self.path(netlink, nowhere)?.hop.ifindex))
     }
 }
 

@@ -170,6 +170,7 @@ pub(crate) struct Kernel {
     pub(crate) timings: Timings,
     pub(crate) config: Array<MapData, abi::Config>,
     pub(crate) sources: Array<MapData, abi::Sources>,
+    pub(crate) endpoint_sources: Mirror<abi::Address, u32>,
     pub(crate) local_endpoints: Array<MapData, abi::Sources>,
     pub(crate) peers: Array<MapData, abi::Peer>,
     pub(crate) addresses: Mirror<abi::Address, abi::Floating>,
@@ -224,6 +225,7 @@ impl Kernel {
             dirty: Arc::clone(&dirty),
             config: take(".data.config")?.try_into()?,
             sources: take("sources")?.try_into()?,
+            endpoint_sources: Mirror::new(take("endpoint_sources")?)?,
             local_endpoints: take("local_endpoints")?.try_into()?,
             peers: take("peers")?.try_into()?,
             addresses: Mirror::new(take("addresses")?)?,
@@ -333,6 +335,7 @@ fn load_object(slots: u32) -> Result<Ebpf, LoadError> {
         .map_max_entries("pins", slots)
         .map_max_entries("counts", slots)
         .map_max_entries("listeners", scaled(MAX_PORTS))
+        .map_max_entries("endpoint_sources", scaled(u32::try_from(MAX_HOPS).unwrap_or(u32::MAX)))
         .map_max_entries("ban_scopes", scaled(MAX_PORTS))
         .map_max_entries("allowances", scaled(abi::MAX_TABLES))
         .map_max_entries("writer_leases", scaled(2 * abi::MAX_TABLES))

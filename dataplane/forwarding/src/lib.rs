@@ -43,6 +43,11 @@
 //! a flow goes to a local socket, around the nodes, or on to its destination (`bpf/transparent.h`). `src/engine/transparent.rs` programs
 //! and probes that return path, and `src/host/transparent.rs` keeps its routing rules.
 //!
+//! ## The loss of a node with proxied connections
+//!
+//! The proxy lists its lasting connections (`dataplane/src/tcp/lasting.rs`), and the stream carries that list (`src/connections.rs`). When a
+//! peer is dead (`src/engine/liveness.rs`), one node sends their clients tickle ACKs, and resets the answers (`src/engine/tickles.rs`).
+//!
 //! ## A flood
 //!
 //! The sweep counts each listener's flows (`src/engine/floods.rs`), divides the free slots (`src/shares.rs`) and tells the program how many
@@ -59,6 +64,7 @@
 mod abi;
 mod accounting;
 mod cluster_limits;
+mod connections;
 mod cookies;
 mod engine;
 mod forwarder;
@@ -85,5 +91,5 @@ pub use self::forwarder::{Forwarder, Pull};
 pub use self::host::interfaces_with_lro;
 pub use self::kernel::{LoadError, Privileges, TestRun, missing_prerequisite, probe};
 pub use self::problem::{HostProblem, ProbeResults};
-pub use self::session::{Event, Failure, Observer, PinMove, Reason, Report};
+pub use self::session::{Event, Failure, MoveCounts, Observer, PinMove, Reason, Report};
 pub use self::settings::{Cluster, Config, FloatingAddress, Member};

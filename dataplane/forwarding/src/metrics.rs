@@ -52,6 +52,13 @@ guideway_metrics::declare! {
         "Fragments that arrived before their first, and waited for it";
     NAT_PORTS_RECLAIMED: Counter("guideway_forwarding_nat_ports_reclaimed_total", Count, []) =
         "Closed flows that were removed early, because a new flow needed their NAT source port";
+    PROXIED_CONNECTIONS: Gauge("guideway_forwarding_proxied_connections", Count, ["state"]) =
+        "Lasting proxied connections on floating addresses: this node's own, a replica of a peer's, or lost with a peer \
+         and not known to be reset; at most 1048576 of each node";
+    TICKLES: Counter("guideway_forwarding_tickles_total", Count, []) =
+        "Times that the node asked the client of a lost node's connection for its sequence numbers";
+    LOST_CONNECTION_RESETS: Counter("guideway_forwarding_lost_connection_resets_total", Count, []) =
+        "Proxied connections of lost nodes whose clients this node has reset";
     TIME_WAIT_RESETS: Counter("guideway_forwarding_time_wait_resets_total", Count, []) =
         "New NAT connections whose source port was still in TIME-WAIT at the endpoint";
 }
@@ -75,6 +82,10 @@ pub(crate) struct Metrics {
     pub(crate) order_repairs: Counter,
     pub(crate) repairs: Counter,
     pub(crate) snapshots: Counter,
+    /// Own, replica, lost.
+    pub(crate) connections: [Gauge; 3],
+    pub(crate) tickles: Counter,
+    pub(crate) lost_resets: Counter,
     /// Each with the program's counter that it follows, and that counter's last value.
     kernel: Vec<(abi::Counter, Counter, u64)>,
 }
@@ -117,6 +128,9 @@ impl Metrics {
             order_repairs: counter!(HOST_REPAIRS.name, "object" => "order"),
             repairs: counter!(REPAIRS.name),
             snapshots: counter!(SNAPSHOTS.name),
+            connections: ["own", "replica", "lost"].map(|state| gauge!(PROXIED_CONNECTIONS.name, "state" => state)),
+            tickles: counter!(TICKLES.name),
+            lost_resets: counter!(LOST_CONNECTION_RESETS.name),
             kernel: kernel.chain([exhausted]).collect(),
         }
     }

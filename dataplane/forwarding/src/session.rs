@@ -23,6 +23,18 @@ pub trait Observer: Send + Sync {
     fn on_activity(&self) {}
 }
 
+/// The effect of a floating address's move to this node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MoveCounts {
+    /// The sessions that the node has taken over, and whose packets have passed both ways since.
+    pub resumed: u64,
+    /// The other open sessions that it has taken over.
+    pub unconfirmed: u64,
+    /// The proxied connections of a lost node whose clients it has reset.
+    pub reset: u64,
+}
+
 /// A change to the references to a pin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PinMove {

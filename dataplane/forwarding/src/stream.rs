@@ -12,6 +12,7 @@ use guideway_accounting::handover::SessionLabels;
 use serde::{Deserialize, Serialize};
 
 use crate::abi::Flow;
+use crate::connections;
 use crate::engine::AutoKey;
 use crate::lifetime::SECOND;
 
@@ -23,6 +24,9 @@ const AUTO_VERSION: u8 = 2;
 
 /// The first byte of a response that [`with_labels`] has extended.
 const LABELS_VERSION: u8 = 3;
+
+/// The first byte of a response that [`with_proxied`] has extended, and of the block with which a request asks for that.
+const PROXIED_VERSION: u8 = 4;
 
 /// The labels of flows that were handed over, by flow ID.
 pub(crate) type Labels = Vec<(u64, Arc<SessionLabels>)>;
@@ -68,6 +72,9 @@ pub(crate) struct Status {
     /// The listeners in mode Auto that it forwards. [`with_auto`] encodes them.
     #[serde(skip)]
     pub(crate) auto_nat: BTreeSet<AutoKey>,
+    /// The listeners in mode Auto whose probes have failed. [`with_proxied`] encodes them.
+    #[serde(skip)]
+    pub(crate) auto_failed: BTreeSet<AutoKey>,
     /// The endpoints on the node itself, and whether each answers its NAT source address. [`with_auto`] encodes them too.
     #[serde(skip)]
     pub(crate) local_endpoints: BTreeMap<SocketAddr, bool>,
@@ -142,6 +149,42 @@ pub(crate) fn split_labels(bytes: &[u8]) -> Option<(Labels, &[u8])> {
     match bytes.strip_prefix(&[LABELS_VERSION]) {
         Some(extended) => postcard::take_from_bytes(extended).ok(),
         None => Some((Vec::new(), bytes)),
+    }
+}
+
+/// The part of a response about the sender's proxy.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Proxied {
+    pub(crate) auto_failed: BTreeSet<AutoKey>,
+    pub(crate) connections: connections::Update,
+}
+
+/// A request that also asks for [`Proxied`]. Its cursor takes the place of one flow, which every release accepts there and ignores.
+pub(crate) fn encode_request(request: &Request, cursor: Option<connections::Cursor>) -> Vec<u8> {
+    let mut block = postcard::to_extend(&cursor, vec![PROXIED_VERSION]).unwrap_or_default();
+    block.resize(size_of::<Flow>(), 0);
+    encode(request, &[bytemuck::pod_read_unaligned(&block)])
+}
+
+/// The inverse of [`encode_request`]. The second value is `None` in the request of an older release.
+pub(crate) fn decode_request(bytes: &[u8]) -> Option<(Request, Option<Option<connections::Cursor>>)> {
+    let (request, blocks) = decode::<Request>(bytes)?;
+    let cursor = |block| postcard::from_bytes(bytemuck::bytes_of(block).strip_prefix(&[PROXIED_VERSION])?).ok();
+    Some((request, blocks.first().and_then(cursor)))
+}
+
+/// Prefixes a response with the part that its request has asked for, if any.
+pub(crate) fn with_proxied(response: Vec<u8>, proxied: Option<Proxied>) -> Vec<u8> {
+    let Some(proxied) = proxied else { return response };
+    let prefix = postcard::to_extend(&proxied, vec![PROXIED_VERSION]).unwrap_or_default();
+    [prefix, response].concat()
+}
+
+/// The inverse of [`with_proxied`].
+pub(crate) fn split_proxied(bytes: &[u8]) -> Option<(Option<Proxied>, &[u8])> {
+    match bytes.strip_prefix(&[PROXIED_VERSION]) {
+        Some(extended) => (postcard::take_from_bytes(extended).ok()).map(|(proxied, rest)| (Some(proxied), rest)),
+        None => Some((None, bytes)),
     }
 }
 
@@ -253,6 +296,19 @@ mod tests {
             let (decoded, flows) = decode_response(&bytes).expect("valid");
             assert_eq!((bytes[0], decoded.status, flows.len()), (version, header.status, 1));
         }
+    }
+
+    #[test]
+    fn releases_read_a_request_that_asks_for_connections() {
+        let request = Request {
+            wants_flows: true,
+            cursor: None,
+        };
+        let cursor = Some(connections::SharedList::new(u64::MAX).lock().end());
+        let (old, new) = (encode(&request, &[]), encode_request(&request, cursor));
+        assert!(decode::<Request>(&new).is_some_and(|(request, _)| request.wants_flows));
+        let cursors = [old, new].map(|bytes| decode_request(&bytes).expect("a request").1);
+        assert_eq!(cursors, [None, Some(cursor)]);
     }
 
     #[test]

@@ -80,7 +80,7 @@ fn progress(event: &TraceEvent) -> Option<Step> {
 fn drop_reason(event: &TraceEvent) -> &'static str {
     let is_reason = |counter: Counter| {
         counter <= Counter::Conflict
-            || counter == Counter::CongestionMarked
+            || counter >= Counter::CongestionMarked
             || (Counter::ClientPortConflict..=Counter::FragmentsHeld).contains(&counter)
     };
     let mut counters = Counter::ALL.into_iter();

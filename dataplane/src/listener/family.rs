@@ -9,7 +9,8 @@ use crate::core::time::Micros;
 use crate::state::Shared;
 
 impl ListenerState {
-    /// Whether a connection to this endpoint would miss its handover because of the endpoint's address family.
+    /// Whether a connection to this endpoint would miss its handover because of the endpoint's address family. One that waits for
+    /// the decision of mode Auto has its endpoint by then.
     pub(super) fn is_other_family(&self, pool: &Pool, entry: u16, shared: &Shared) -> bool {
         let socket = self.counters.names.listener_socket();
         let BindAddress::Exactly(own) = socket.address else {
@@ -17,9 +18,9 @@ impl ListenerState {
         };
         pool.address(entry)
             .is_some_and(|endpoint| endpoint.is_ipv4() != own.is_ipv4())
-            && shared
-                .kernel_forwarding()
-                .is_some_and(|kernel| kernel.takes_route(socket, pool.number))
+            && shared.kernel_forwarding().is_some_and(|kernel| {
+                kernel.is_undecided(socket, pool.number) || kernel.takes_route(socket, pool.number)
+            })
     }
 
     /// Replaces such an endpoint with the next healthy one of the listener's family, if there is one.

@@ -155,6 +155,7 @@ impl Sessions {
     /// Inserts a session and runs its first operations.
     pub(super) fn begin(&mut self, record: Record, ops: Ops) {
         let key = self.records.insert(record);
+        self.lasting.opened(key, self.clock.now());
         if !self.streams.begins_in_ring(&mut self.records, key, &self.shared) {
             self.watch(key, Interest::Read);
         }

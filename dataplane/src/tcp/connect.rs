@@ -29,6 +29,8 @@ use crate::tcp::wait_queue::{SlotState, WaitOutcome};
 const FAST_FAILURE: Duration = Duration::from_millis(50);
 /// The pause before a refused connect is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a session asks whether mode Auto has decided.
+const DECISION_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Record {
     /// When to make an attempt, if it repeats one that the endpoint has refused.
@@ -72,6 +74,12 @@ impl Sessions {
         let dial = record.dial.as_ref()?;
         let (attempt, hash) = (dial.attempt, dial.hash);
         let endpoint_state = dial.listener_state.endpoint(attempt, &self.shared)?;
+        record.handover.awaits_decision = record.is_undecided(&endpoint_state.session_settings, &self.shared);
+        if record.handover.awaits_decision {
+            self.watch(key, Interest::Read);
+            (self.timers).rearm(&mut self.records, key, self.clock.now().after(DECISION_INTERVAL));
+            return None;
+        }
         let (address, target) = (endpoint_state.counters.address, endpoint_state.counters.target());
         if record.stats.tries == 0 {
             record.stats.table_position = dial.listener_state.table_position(hash, self.stats.generation);
@@ -215,6 +223,7 @@ impl Sessions {
         let record = self.records.get_mut(key)?;
         let greeted = matches!(record.pending[Side::Client.index()], Pending::Buffered(_));
         self.handovers.schedule(record, key, now);
+        self.lasting.changed(record, true, &self.shared, now);
         self.listing().publish_opened(key);
         self.timers.arm_relay(&mut self.records, key);
         self.streams.consider(&mut self.records, key, 0);

@@ -15,6 +15,7 @@ use crate::core::session::Side;
 use crate::core::slab::Key;
 use crate::core::time::Micros;
 use crate::io::sockets::{self, repair, tcp_info};
+use crate::listener::settings::SessionSettings;
 use crate::state::Shared;
 use crate::tcp::record::Record;
 use crate::tcp::sessions::Sessions;
@@ -28,6 +29,8 @@ const BIND_TRIES: usize = 4;
 /// Window probes after which a socket's packets are taken not to pass the program, and the time between them.
 const MAX_PROBES: u8 = 10;
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
+/// The longest time between two looks at a connection that has not been used yet.
+const UNUSED_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A session's part in a handover.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,6 +38,10 @@ pub(super) struct HandoverState {
     pub(super) status: Option<Handover>,
     /// Keeps the session out of the ring, where its state is not all in its record.
     pub(super) is_due: bool,
+    /// Whether its first attempt waits until mode Auto has decided.
+    pub(super) awaits_decision: bool,
+    /// Whether kernel forwarding knows of it as a lasting connection.
+    pub(super) is_listed: bool,
 }
 
 /// The sessions that wait for their handover, by the time of the next look. The entry of a closed session stays until then.
@@ -76,6 +83,26 @@ impl Handovers {
 }
 
 impl Record {
+    /// Whether the route may be about to be handed over. A connection from the node's own address never is.
+    pub(super) fn is_undecided(&self, settings: &SessionSettings, shared: &Shared) -> bool {
+        let is_first = settings.is_auto && settings.may_hand_over && self.stats.tries == 0;
+        let pool = self
+            .dial
+            .as_ref()
+            .filter(|_| is_first)
+            .and_then(|dial| dial.listener_state.pool());
+        let listener = self.stats.listener.names.listener_socket();
+        pool.is_some_and(|pool| {
+            (shared.kernel_forwarding()).is_some_and(|kernel| kernel.is_undecided(listener, pool.number))
+        })
+    }
+
+    /// Whether no byte has passed the connection to the endpoint. Its handshake may then be incomplete there, as with `TCP_DEFER_ACCEPT`,
+    /// and only the proxy's own numbers and timestamps can complete it.
+    fn is_unused(&self) -> bool {
+        self.stats.bytes == [0; 2] && self.session_settings.proxy.is_none()
+    }
+
     /// Binds the socket of an attempt to a NAT source address if the route is handed over. Returns whether it did.
     pub(super) fn bind_for_handover(&mut self, socket: &OwnedFd, endpoint: SocketAddr, shared: &Shared) -> bool {
         let pool = self.dial.as_ref().and_then(|dial| dial.listener_state.pool());
@@ -212,6 +239,11 @@ impl Sessions {
         let Some(kernel) = self.shared.kernel_forwarding() else {
             return self.give_up(key, HandoverFailure::SystemError);
         };
+        if record.is_unused() {
+            let due = now.after((now.since(record.stats.opened) / 8).clamp(PROBE_INTERVAL, UNUSED_INTERVAL));
+            progress.schedule = Schedule::new(due);
+            return HandoverStep::Again(due);
+        }
         if !progress.is_checked {
             match check(record, &*kernel) {
                 Ok(true) => progress.is_checked = true,

@@ -20,6 +20,7 @@ use crate::state::Shared;
 use crate::tcp::acme::Undecided;
 use crate::tcp::interest::Interest;
 use crate::tcp::kernel_handover::Handovers;
+use crate::tcp::lasting::Lasting;
 use crate::tcp::leases::Leases;
 use crate::tcp::listing::Listing;
 use crate::tcp::record::{Pending, Ready, Record};
@@ -61,6 +62,7 @@ pub(crate) struct Sessions {
     pub(super) wait_queue: WaitQueue,
     pub(super) leases: Leases,
     pub(super) handovers: Handovers,
+    pub(super) lasting: Lasting,
     pub(super) undecided: Undecided,
     /// The number of endpoint sockets.
     pub(super) endpoint_sockets: u64,
@@ -91,6 +93,7 @@ impl Sessions {
             wait_queue: WaitQueue::default(),
             leases: Leases::default(),
             handovers: Handovers::default(),
+            lasting: Lasting::default(),
             undecided: Undecided::default(),
             endpoint_sockets: 0,
         }
@@ -292,6 +295,7 @@ impl Sessions {
         self.listing().publish_closed(key, reason);
         self.timers.disarm(&mut self.records, key);
         let Some(record) = self.records.remove(key) else { return };
+        self.lasting.changed(&record, false, &self.shared, self.clock.now());
         if let Some(buffered) = record.unrouted() {
             self.shared.release_buffer(&record.stats.listener, buffered);
             self.stats.unrouted(&record.stats);
@@ -347,6 +351,7 @@ impl Sessions {
         [
             self.timers.next_deadline(),
             self.handovers.next_deadline(),
+            self.lasting.next_deadline(),
             self.undecided.next_deadline(),
         ]
         .into_iter()
@@ -386,6 +391,7 @@ impl Sessions {
             self.on_timer(key);
         }
         self.advance_handovers();
+        self.list_lasting();
         self.poll_undecided();
     }
 
@@ -398,6 +404,13 @@ impl Sessions {
         if record.uring.is_some() && !record.receives_both() {
             self.streams.demote(&mut self.records, key, None);
             return self.timers.rearm(&mut self.records, key, now);
+        }
+        if std::mem::take(&mut record.handover.awaits_decision)
+            && let Some(dial) = &record.dial
+        {
+            let attempt = dial.attempt;
+            let event = self.connect(key, attempt);
+            return self.handle_event_if_any(key, event);
         }
         if record
             .dial

@@ -110,8 +110,10 @@ pub enum Cause {
     ProbePending,
     /// An endpoint with `preserveClientAddress` does not route its replies through the nodes.
     ReturnPathNotConfigured,
-    /// A firewall drops or rejects the reporting node's probes of a peer's listener. It is not in [`Cause::ALL`].
+    /// A firewall drops or rejects the reporting node's probes of a peer's listener, or the clients of its own. It is not in [`Cause::ALL`].
     PortBlocked,
+    /// A forwarded route has open connections in the proxy, which would not survive their node. This is no failure.
+    ProxiedConnections,
 }
 
 /// The denominator of a [`Cause`]'s failure ratio.
@@ -183,6 +185,7 @@ impl Cause {
             Cause::ForwardingLoop => level::FORWARDING_LOOPS,
             Cause::Flooded => level::TENANT_ISOLATION,
             Cause::PortBlocked => level::REPORTS,
+            Cause::ProxiedConnections => level::SURVIVAL_COUNTS,
             Cause::ProxyFallback | Cause::ProbePending | Cause::ReturnPathNotConfigured => level::AUTO_FORWARDING,
             _ if self.is_of_kernel_forwarding() => level::KERNEL_FORWARDING,
             _ => level::DIAGNOSED,
@@ -202,12 +205,16 @@ impl Cause {
                 | Cause::Flooded
                 | Cause::ProxyFallback
                 | Cause::ProbePending
+                | Cause::ProxiedConnections
         )
     }
 
     /// Whether traffic fails. The other causes only tell which forwarding mode is in force.
     pub const fn is_failure(self) -> bool {
-        !matches!(self, Cause::ProxyFallback | Cause::ProbePending)
+        !matches!(
+            self,
+            Cause::ProxyFallback | Cause::ProbePending | Cause::ProxiedConnections
+        )
     }
 
     /// The reason of the condition.
@@ -259,6 +266,7 @@ impl Cause {
             Cause::ProbePending => "ProbePending",
             Cause::ReturnPathNotConfigured => "ReturnPathNotConfigured",
             Cause::PortBlocked => "PortBlocked",
+            Cause::ProxiedConnections => "ProxiedConnections",
         }
     }
 
@@ -317,6 +325,7 @@ impl Cause {
             | Cause::ProxyFallback
             | Cause::ProbePending
             | Cause::PortBlocked
+            | Cause::ProxiedConnections
             | Cause::Flooded => Basis::Sessions,
         }
     }
@@ -340,6 +349,7 @@ impl Cause {
             | Cause::ProxyFallback
             | Cause::ProbePending
             | Cause::PortBlocked
+            | Cause::ProxiedConnections
             | Cause::Flooded => 0,
             Cause::NoReplies
             | Cause::ClientsDenied
@@ -427,7 +437,8 @@ impl Basis {
 pub struct Finding {
     /// The diagnosed cause.
     pub cause: Cause,
-    /// The number of failures, of endpoints in a forwarding loop, or of a listener's addresses on which a route is proxied.
+    /// The number of failures, of endpoints in a forwarding loop, of proxied connections, or of a listener's addresses on which a route
+    /// is proxied.
     pub seen: u64,
     /// The total; see [`Cause::basis`].
     pub of: u64,

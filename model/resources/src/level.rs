@@ -52,6 +52,8 @@ pub const REPORTS: u32 = 9;
 /// Introduced one writer for all Backends that share a server, leases that outlive their Backend, switchovers that ignore the wall clock,
 /// the election of writers by the nodes that reach them, and `tls` in a Galera check.
 pub const WRITER_GROUPS: u32 = 10;
+/// Introduced the cause ProxiedConnections, and the counts of unconfirmed sessions and reset connections in a move's report.
+pub const SURVIVAL_COUNTS: u32 = 10;
 /// Introduced OIDCProviders.
 pub const SINGLE_SIGN_ON: u32 = 8;
 /// Introduced `singleWriter` in a Backend, the Galera health check, and the exclusion of endpoints that a quorum has not elected.

@@ -34,7 +34,7 @@ pub(crate) fn of_route(
             "a listener that terminates TLS needs the proxy",
         ));
     }
-    let (mut is_probing, mut exception) = (false, None);
+    let (mut is_probing, mut exception, mut proxied) = (false, None, 0_u64);
     for (listener, _) in listeners {
         let subjects = [Name::of(route.metadata).to_string(), String::new()].map(|route| Subject {
             listener: ListenerName::of(&owner.key, &listener.name),
@@ -46,6 +46,9 @@ pub(crate) fn of_route(
                 .map(|subject| node.findings.get(subject).into_iter().flatten());
             for finding in of_route.chain(of_listener.filter(|finding| finding.cause == Cause::PortBlocked)) {
                 is_probing |= finding.cause == Cause::ProbePending;
+                if finding.cause == Cause::ProxiedConnections {
+                    proxied = proxied.saturating_add(finding.seen);
+                }
                 let reason = match finding.cause {
                     Cause::ProxyFallback => "Proxy",
                     Cause::ForwardingNotSupported | Cause::PortBlocked => finding.cause.reason(),
@@ -88,6 +91,12 @@ pub(crate) fn of_route(
         "new connections are handed over to the kernel after the ClientHello, and then any other node can continue them"
     } else {
         "the kernel forwards new sessions, and any other node can continue them"
+    };
+    // Clients show the text after a semicolon as an exception.
+    let message = match proxied {
+        0 => message.to_owned(),
+        1 => format!("{message}; 1 open connection is proxied, and would not survive"),
+        _ => format!("{message}; {proxied} open connections are proxied, and would not survive"),
     };
     Some(Derived::holds(SURVIVES_NODE_LOSS, reason, message))
 }

@@ -119,7 +119,10 @@ impl RouteSurvival {
     fn answer(&self) -> String {
         match self.survives {
             true if self.reason == "Partial" => format!("yes ({}): {}", self.reason, self.message),
-            true => format!("yes ({})", self.reason),
+            true => match self.message.split_once("; ") {
+                Some((_, exception)) => format!("yes ({}), but {exception}", self.reason),
+                None => format!("yes ({})", self.reason),
+            },
             false => format!("no ({}): {}", self.reason, self.message),
         }
     }
@@ -147,13 +150,15 @@ mod tests {
         let mut routes = vec![
             route("nat", "True", Some(["True", "NAT", "forwarded"])),
             route("fallback", "True", Some(["False", "Proxy", "LRO\nis on"])),
+            route("early", "True", Some(["True", "NAT", "forwarded; 2 are proxied"])),
             route("unattached", "False", None),
         ];
         routes.extend((0..12).map(|number| route(&format!("p{number}"), "True", None)));
         let routes: Vec<RouteSurvival> = of_list(&json!({"items": routes})).collect();
         let text = summary(&routes, 3);
         for part in [
-            "loss of a node: 1 of 14.\n",
+            "loss of a node: 2 of 15.\n",
+            "  yes (NAT), but 2 are proxied\n    TCPRoute a/early\n",
             "  yes (NAT)\n    TCPRoute a/nat\n",
             "  no (Proxy): LRO is on\n    TCPRoute a/fallback\n",
             "such as Auto\n    TCPRoute a/p0, ",

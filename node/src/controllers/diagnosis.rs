@@ -6,8 +6,10 @@
 //!
 //! The task also marks a plan as served once its findings and bind results are in the record, so that a rollout reads no stale status.
 
+mod blocked_clients;
 mod detector;
 mod kernel;
+mod proxied;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,6 +25,7 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
 use self::detector::Detector;
+use self::proxied::ProxiedCounts;
 use crate::controllers::planner::Loops;
 use crate::controllers::port_probes::BlockedPorts;
 use crate::controllers::reserved::Binds;
@@ -53,11 +56,20 @@ impl Diagnosis {
     }
 
     /// The findings of all sources.
-    async fn findings(&self, detector: &Detector) -> BTreeMap<Subject, Vec<Finding>> {
+    async fn findings(&self, detector: &Detector, proxied: &mut ProxiedCounts) -> BTreeMap<Subject, Vec<Finding>> {
         let forwarding = Arc::clone(self.data_path.forwarding());
-        let forwarded = tokio::task::spawn_blocking(move || forwarding.forwarder.findings()).await;
+        let ask = move || {
+            (
+                forwarding.forwarder.findings(),
+                forwarding.forwarder.blocked_listeners(),
+            )
+        };
+        let (mut forwarded, dropped) = tokio::task::spawn_blocking(ask).await.unwrap_or_default();
+        proxied.damp(&mut forwarded);
+        let has_own_words = self.data_path.state().level() >= State::SURVIVAL_COUNTS;
+        let dropped = (self.data_path.plan()).map(|plan| blocked_clients::findings(&plan, &dropped, has_own_words));
         let mut found = detector.findings();
-        for (subject, findings) in forwarded.unwrap_or_default() {
+        for (subject, findings) in forwarded {
             found.entry(subject).or_default().extend(findings);
         }
         let handovers = self
@@ -81,7 +93,12 @@ impl Diagnosis {
             )
         });
         let loops = self.loops.borrow().findings();
-        for (subject, finding) in loops.into_iter().chain(handovers).chain(blocked) {
+        for (subject, finding) in loops
+            .into_iter()
+            .chain(handovers)
+            .chain(dropped.into_iter().flatten())
+            .chain(blocked)
+        {
             let known = found.entry(subject).or_default();
             known.retain(|other| other.cause != finding.cause || other.seen >= other.of);
             if known.iter().all(|other| other.cause != finding.cause) {
@@ -108,6 +125,7 @@ impl Diagnosis {
         let started = Instant::now();
         let applied = self.consensus.watch();
         let (mut detector, mut pending) = (Detector::default(), PendingRoutes::default());
+        let mut proxied = ProxiedCounts::default();
         let mut samples = tokio::time::interval(POLL_INTERVAL);
         samples.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -121,7 +139,7 @@ impl Diagnosis {
                 symptoms,
                 kernel::datagrams_without_socket(),
             );
-            let mut found = self.findings(&detector).await;
+            let mut found = self.findings(&detector, &mut proxied).await;
             let (Applied { index, state, .. }, own) = (applied.borrow().clone(), self.consensus.node_id());
             pending.keep_unplanned(state.node(own), (index, planned), &mut found);
             let mut difference = state.findings_report(own, self.incarnation, &found);

@@ -1,13 +1,14 @@
 //! Wires kernel forwarding into the node.
 //!
-//! Two tasks live here. One tells the forwarder of members, addresses, pins and this node's health checks. The other pulls the
-//! replication stream from every peer (`replication.rs`). Both run until the servers stop, because a node that is shutting down still
-//! takes part in second chances.
+//! Three tasks live here. One tells the forwarder of members, addresses, pins and this node's health checks. One pulls the replication
+//! stream from every peer (`replication.rs`), and one waits for the old processes of an upgrade. They run until the servers stop, because a
+//! node that is shutting down still takes part in second chances.
 
 pub(crate) mod replication;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -22,6 +23,7 @@ use tokio::sync::watch;
 
 use crate::data_path::DataPath;
 use crate::data_path::forwarding::Forwarding;
+use crate::system::old_processes;
 use crate::system::timers::aligned_interval;
 
 /// The shortest time between two looks at the state, which may change thousands of times a second.
@@ -31,6 +33,7 @@ const REFRESH: Duration = Duration::from_secs(1);
 /// How long the address of a member's host name is kept, and how long a lookup may take.
 const NAME_LIFETIME: Duration = Duration::from_secs(30);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+const OLD_PROCESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Binaries that support this cluster level exchange probes, whatever level the cluster has.
 const PROBING_LEVEL: u32 = 8;
@@ -154,6 +157,7 @@ pub(crate) async fn follow(
                 .serving_nodes()
                 .filter(|(_, record)| record.facts.level >= PROBING_LEVEL);
             own.forwarder.set_probing_peers(probing.map(|(peer, _)| peer).collect());
+            own.forwarder.set_peer_ports(peer_ports(&state));
             own.forwarder.set_pins(Arc::new(state.pins().clone()));
             own.forwarder.set_cookie_secret(cookie_secret);
             own.forwarder.set_flooded(flooded(&state));
@@ -205,6 +209,33 @@ fn follow_level(forwarding: &Forwarding, state: &State) {
 pub(crate) fn allow_listener_sources(forwarding: &Forwarding, state: &State) {
     if state.level() >= State::AUTO_FORWARDING {
         forwarding.forwarder.allow_listener_sources();
+    }
+}
+
+fn peer_ports(state: &State) -> BTreeMap<NodeId, u16> {
+    let port = |address: &str| address.rsplit_once(':')?.1.parse().ok();
+    let nodes = state.serving_nodes();
+    nodes
+        .filter_map(|(node, record)| Some((node, port(&record.facts.peer_address)?)))
+        .collect()
+}
+
+/// Keeps the connections that an upgrade has left in old processes listed until those have exited.
+pub(crate) async fn outlast_old_processes(forwarding: Arc<Forwarding>, data_dir: PathBuf) {
+    let is_done = move || {
+        let has_old =
+            forwarding.forwarder.has_inherited_connections() && !old_processes::sessions(&data_dir).is_empty();
+        if !has_old {
+            forwarding.forwarder.forget_inherited_connections();
+        }
+        !has_old
+    };
+    // The old process registers once it has retired.
+    loop {
+        tokio::time::sleep(OLD_PROCESS_INTERVAL).await;
+        if tokio::task::spawn_blocking(is_done.clone()).await.unwrap_or(true) {
+            return std::future::pending().await;
+        }
     }
 }
 

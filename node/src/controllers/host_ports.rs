@@ -4,7 +4,8 @@
 //! listener's port stops binding it until the listener changes. The list is kept in a file, because after a reboot the node may start
 //! before the service.
 //!
-//! A floating address is not the host's. So if the service is on the wildcard address, a listener there is forwarded without a socket.
+//! A floating address is not the host's. So a listener there is forwarded without a socket if the service is on the wildcard address,
+//! or has bound the floating address itself, as BIND does with every address that appears.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -97,7 +98,7 @@ impl HostPorts {
         })
     }
 
-    /// Selects the listeners that leave their port to a server on the wildcard address. Blocks.
+    /// Selects the listeners that leave their port to a server of the host. Blocks.
     pub(crate) fn update_kernel_only(
         &mut self,
         plan: &Plan,
@@ -122,10 +123,7 @@ impl HostPorts {
             {
                 self.insert(listener, [address, service], applied);
             }
-            let is_kernel_only = match self.ports.get(&socket) {
-                Some(port) => port.service.ip().is_unspecified(),
-                None => awaits_server(socket, route, &services),
-            };
+            let is_kernel_only = self.ports.contains_key(&socket) || awaits_server(socket, route, &services);
             self.kernel_only.extend(is_kernel_only.then_some(socket));
         }
     }

@@ -1,6 +1,7 @@
 //! Measures what the move of a floating address to this node has done to its clients, and records that in the address's status.
 //!
-//! Proxied connections are not replicated, so a second task asks each owner for their number while it is alive. Both run until dropped.
+//! Peers know only the lasting ones of an owner's proxied connections, so a second task asks for their number while it is alive. Both run
+//! until dropped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -9,6 +10,7 @@ use std::time::{Duration, Instant};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use guideway_consensus::Consensus;
+use guideway_forwarding::MoveCounts;
 use guideway_model::floating::{MoveReason, Ownership};
 use guideway_model::resource::{LossReason, MoveReport};
 use guideway_model::{Command, NodeId, State};
@@ -29,6 +31,8 @@ const SETTLE_AFTER_LOSS: Duration = Duration::from_secs(4);
 /// The longest wait for a hook, for the last of many flows, or for a leader; each takes so many steps.
 const STEPS: u32 = 120;
 const STEP: Duration = Duration::from_millis(500);
+/// The steps in which a session's replies may still show, if they pass another node.
+const CONFIRMATION_STEPS: u32 = 4;
 
 type Counts = BTreeMap<NodeId, AddressUse>;
 
@@ -99,23 +103,17 @@ impl Reporter {
                 .iter()
                 .filter_map(|(address, report)| Some((*address, report.owner?)))
             {
-                match owners
-                    .insert(address, owner.node)
-                    .filter(|before| *before != owner.node)
-                {
-                    Some(from) if owner.node == own => {
-                        let before = counts.borrow().get(&from).cloned();
-                        let entry = moves.entry(from).or_insert(Move {
-                            from,
-                            before,
-                            addresses: BTreeMap::new(),
-                        });
-                        entry
-                            .addresses
-                            .insert(address, (owner, view.unserved.get(&address).copied()));
-                    }
-                    Some(_) => drop(self.data_path.forwarding().take_resumed(address)),
-                    None => {}
+                let from = owners.insert(address, owner.node);
+                if let Some(from) = from.filter(|from| *from != own && owner.node == own) {
+                    let before = counts.borrow().get(&from).cloned();
+                    let entry = moves.entry(from).or_insert(Move {
+                        from,
+                        before,
+                        addresses: BTreeMap::new(),
+                    });
+                    entry
+                        .addresses
+                        .insert(address, (owner, view.unserved.get(&address).copied()));
                 }
             }
             reports.extend(moves.into_values().map(|one| self.report(one)));
@@ -138,16 +136,20 @@ impl Reporter {
             self.client.live_nodes().contains(&moved.from).then_some(())?;
             self.client.call_peer(moved.from, &request, address_use).await
         };
-        let (resumed, after) = tokio::join!(self.count_resumed(&moved), after);
+        let (counts, after) = tokio::join!(self.count_sessions(&moved), after);
+        let has_all_counts = self.data_path.state().level() >= State::SURVIVAL_COUNTS;
         let reports = moved.addresses.iter().map(|(address, (tenure, unserved))| {
             // The previous owner of a planned move serves until the hook has succeeded.
             let hook_time = hook_times
                 .get(address)
                 .filter(|_| tenure.reason == MoveReason::OwnerLost);
             let unserved = unserved.map(|time| time + hook_time.copied().unwrap_or_default());
+            let counts = counts.get(address).copied().unwrap_or_default();
             let report = MoveReport {
                 unserved_milliseconds: unserved.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
-                resumed_sessions: resumed.get(address).copied().unwrap_or(0),
+                resumed_sessions: counts.resumed,
+                unconfirmed_sessions: if has_all_counts { counts.unconfirmed } else { 0 },
+                reset_connections: if has_all_counts { counts.reset } else { 0 },
                 ..of_connections(*address, tenure.reason, moved.before.as_ref(), after.as_ref())
             };
             (*address, tenure.epoch, report)
@@ -173,22 +175,26 @@ impl Reporter {
         times
     }
 
-    /// Counts until a step has brought no further session.
-    async fn count_resumed(&self, moved: &Move) -> BTreeMap<IpAddr, u64> {
-        let mut resumed = BTreeMap::<IpAddr, u64>::new();
-        for _ in 0..STEPS {
-            let mut is_done = true;
-            for address in moved.addresses.keys() {
-                let new = self.data_path.forwarding().take_resumed(*address);
-                *resumed.entry(*address).or_default() += new;
-                is_done &= new == 0;
-            }
-            if is_done {
+    /// Counts until a step has changed nothing.
+    async fn count_sessions(&self, moved: &Move) -> BTreeMap<IpAddr, MoveCounts> {
+        let mut counts = BTreeMap::from_iter(moved.addresses.keys().map(|address| (*address, MoveCounts::default())));
+        for step in 0..STEPS {
+            let addresses = Vec::from_iter(moved.addresses.keys().copied());
+            let found = self.data_path.block_on_forwarder(move |forwarder| {
+                BTreeMap::from_iter(
+                    addresses
+                        .into_iter()
+                        .map(|address| (address, forwarder.move_counts(address))),
+                )
+            });
+            let Some(found) = found.await else { break };
+            let awaits_packets = step < CONFIRMATION_STEPS && found.values().any(|found| found.unconfirmed > 0);
+            if std::mem::replace(&mut counts, found) == counts && !awaits_packets {
                 break;
             }
             sleep(STEP).await;
         }
-        resumed
+        counts
     }
 
     /// Proposes the reports once the cluster has recorded their moves, which needs a leader.

@@ -207,15 +207,19 @@ async fn without_clients(
             }
         };
         if !stats.is_some_and(has_clients) {
-            let (node, port) = (&record.facts.name, address.port());
-            let protocol = if *protocol == Protocol::Udp { "udp" } else { "tcp" };
-            blocked.entry(name.clone()).or_insert_with(|| {
-                format!(
-                    "{address} on node {node:?} does not answer; the rule is `{protocol} dport {port} accept` in nftables' input \
-                     chain, `ufw allow {port}/{protocol}` or `firewall-cmd --permanent --add-port={port}/{protocol}`"
-                )
-            });
+            let (node, rule) = (&record.facts.name, firewall_rule(*protocol, address.port()));
+            (blocked.entry(name.clone()))
+                .or_insert_with(|| format!("{address} on node {node:?} does not answer; {rule}"));
         }
     }
     blocked
+}
+
+/// Says how to open a port.
+pub(crate) fn firewall_rule(protocol: Protocol, port: u16) -> String {
+    let protocol = if protocol == Protocol::Udp { "udp" } else { "tcp" };
+    format!(
+        "the rule is `{protocol} dport {port} accept` in nftables' input chain, `ufw allow {port}/{protocol}` or `firewall-cmd \
+         --permanent --add-port={port}/{protocol}`"
+    )
 }

@@ -247,11 +247,6 @@ impl Forwarding {
     }
 
     /// Adds what forwarded sessions have met to the data plane's counts.
-    /// The sessions on an address that this node has taken over from others since the last call.
-    pub(crate) fn take_resumed(&self, address: IpAddr) -> u64 {
-        self.reports.take_resumed(address)
-    }
-
     pub(crate) fn add_failure_counts(&self, symptoms: &mut BTreeMap<Subject, Counts>) {
         self.reports.add_to(symptoms);
     }

@@ -37,4 +37,5 @@ pub(super) const CONTROL_SOCKET: &str = "control";
 const FLOATING_ADDRESSES: &str = "floating-addresses";
 pub(super) const FORWARDING: &str = "forwarding";
 pub(super) const FORWARDING_LABELS: &str = "forwarding-labels";
+pub(super) const PROXIED_CONNECTIONS: &str = "proxied-connections";
 pub(super) const FORWARDING_KEYS: &str = "forwarding-keys";

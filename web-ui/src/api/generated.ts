@@ -3539,10 +3539,15 @@ export interface components {
             unservedMilliseconds?: number;
             /**
              * Format: int64
-             * @description Forwarded sessions that the new owner has taken over.
+             * @description Forwarded sessions that the new owner has taken over, and whose packets have passed both ways since.
              * @default 0
              */
             resumedSessions: number;
+            /**
+             * Format: int64
+             * @description The other forwarded sessions that it has taken over. They are idle, or their packets pass in one direction only.
+             */
+            unconfirmedSessions?: number;
             /**
              * Format: int64
              * @description Proxied connections that continue on the previous owner.
@@ -3553,6 +3558,11 @@ export interface components {
              * @description Proxied connections that the move has ended, as counted up to a second before it. Absent if they were not counted.
              */
             lostConnections?: number;
+            /**
+             * Format: int64
+             * @description The proxied connections of a lost node whose clients the new owner has reset.
+             */
+            resetConnections?: number;
             /** @description Why proxied connections could not continue. */
             lossReason?: components["schemas"]["dev.guideway.v1alpha1.LossReason"];
             /**

@@ -59,7 +59,9 @@ function Row({ address: { metadata, status }, holders }: { address: FloatingAddr
       <td data-label="Last move">{move ? `${moment(move.time)}, ${move.reason}${move.from ? ` (from ${move.from})` : ""}` : "never"}
         {move?.report && (
           <div className="small quiet">
-            unserved {move.report.unservedMilliseconds ?? "?"} ms, {move.report.resumedSessions ?? 0} resumed, {move.report.lostConnections ?? "?"} lost
+            unserved {move.report.unservedMilliseconds ?? "?"} ms, {move.report.resumedSessions ?? 0} resumed,{" "}
+            {move.report.unconfirmedSessions ? `${move.report.unconfirmedSessions} unconfirmed, ` : ""}
+            {move.report.lostConnections ?? "?"} lost{move.report.resetConnections ? `, ${move.report.resetConnections} reset` : ""}
           </div>
         )}
       </td>

@@ -15,9 +15,17 @@ export function SurvivalBadge({ survival }: { survival: RouteSurvival | undefine
   );
 }
 
-/** Why a route that asks for kernel forwarding does not have it. */
+/** Why a route that asks for kernel forwarding does not have it, or which of its sessions are an exception. */
 export function SurvivalReason({ survival }: { survival: RouteSurvival | undefined }) {
-  if (!survival || survival.survives || survival.isIntended) return null;
+  if (!survival || survival.isIntended) return null;
+  if (survival.survives) {
+    const exception = survival.message.split("; ").slice(1).join("; ");
+    return exception ? (
+      <div className="said">
+        <strong>Not every session would survive its node:</strong> <Message text={exception} />
+      </div>
+    ) : null;
+  }
   return (
     <div className="said">
       <strong>New sessions would not survive their node:</strong> <Message text={survival.message} />

@@ -19,12 +19,16 @@ pub(super) const SURVIVES: Column = column(
 
 pub(super) const SURVIVAL_REASON: Column = wide(
     "Survives-Reason",
-    "Why new connections do not survive the loss of their node.",
+    "Why connections do not survive the loss of their node.",
     |route| {
         let failed = conditions(route, SURVIVES_NODE_LOSS).find(|found| found["status"] != "True");
         let message = failed.and_then(|found| found["message"].as_str());
         let proxied = || is_proxied(route).then_some("the forwarding mode is Proxy; use Auto");
-        Value::from(message.or_else(proxied).unwrap_or_default())
+        let exception = || {
+            let mut messages = conditions(route, SURVIVES_NODE_LOSS).filter_map(|found| found["message"].as_str());
+            messages.find_map(|message| Some(message.split_once("; ")?.1))
+        };
+        Value::from(message.or_else(exception).or_else(proxied).unwrap_or_default())
     },
 );
 

@@ -25,6 +25,7 @@ impl Addresses {
         let listening: BTreeSet<IpAddr> = inputs.forwardable().map(|(service, _)| service.address).collect();
         let handing_over = inputs.forwardable().filter(|(service, _)| service.starts_in_proxy);
         let handing_over: BTreeSet<IpAddr> = handing_over.map(|(service, _)| service.address).collect();
+        let undecided: BTreeSet<IpAddr> = inputs.undecided().map(|service| service.address).collect();
         let announced = &inputs.cluster.addresses;
         self.forwarded.retain(|address| announced.contains_key(address));
         self.forwarded.extend(listening);
@@ -42,6 +43,8 @@ impl Addresses {
                 (is_forwarded, address_flag::FORWARDED),
                 (home.is_some(), address_flag::SOURCE),
                 (handing_over.contains(&address), address_flag::HANDS_OVER),
+                (undecided.contains(&address), address_flag::HAS_UNDECIDED),
+                (inputs.tickles.has_address(address), address_flag::HAS_LOST),
                 (inputs.cluster.held.contains(&address), address_flag::HELD),
                 (home == Some(inputs.config.node), address_flag::HOME),
                 (

@@ -2,10 +2,14 @@
 //!
 //! A SYN-ACK or a reset is an answer, whatever the route's protocol. The handshake is never completed, so the server sees nothing.
 //!
+//! New connections may wait for the first result, so until then an endpoint is probed five times as often, and from each of its source
+//! addresses in turn.
+//!
 //! A node that holds the source address keeps the answers of its own endpoints, so it probes those for its peers too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use guideway_plan::plan::Pool;
 use guideway_plan::resource::ForwardingMode;
@@ -21,6 +25,10 @@ use crate::packets;
 const AT_ONCE: usize = 256;
 pub(super) const UNANSWERED_INTERVAL: i64 = SECOND;
 const ANSWERED_INTERVAL: i64 = 10 * SECOND;
+/// The time between the probes of an endpoint that has no result yet; less than a tick.
+const FIRST_INTERVAL: i64 = SECOND / 8;
+/// An endpoint that has answered no address for this long after its first probe is not waited for.
+const FIRST_SILENCE: i64 = SECOND;
 /// Probes in a row without an answer, while the endpoint answers the node's own address, after which a source counts as blocked.
 pub(super) const MISSES: u32 = 4;
 /// The same for each node, if ECMP spreads the answers over all of them.
@@ -45,6 +53,10 @@ pub(super) enum Evidence {
 pub(crate) struct EndpointProbes {
     nat: BTreeMap<ProbeKey, SourceProbe>,
     next_round: i64,
+    /// Whether a probe has no result yet.
+    has_pending: bool,
+    /// Whether a probe has got another result since [`EndpointProbes::take_news`].
+    has_news: bool,
     /// The endpoints of the last [`Running::probe_endpoints`], and whether each has answered.
     requested: BTreeMap<SocketAddr, bool>,
 }
@@ -55,6 +67,10 @@ struct SourceProbe {
     /// Its port is below those that NAT allocates. It is kept while it gets answers, since with ECMP it decides where they arrive.
     from: SocketAddr,
     due: i64,
+    /// When it was last sent.
+    sent: i64,
+    /// When the endpoint counts as silent; `None` once it has answered any address.
+    silent_at: Option<i64>,
     is_pending: bool,
     /// Whether the node's own address got an answer beside the pending probe.
     is_reachable: bool,
@@ -121,18 +137,24 @@ impl EndpointProbes {
             .for_each(|endpoint| program.send_syn(inputs, None, *endpoint));
     }
 
+    pub(super) fn take_news(&mut self) -> bool {
+        std::mem::take(&mut self.has_news)
+    }
+
+    /// Has the next [`EndpointProbes::probe_from_sources`] look for new endpoints and source addresses.
+    pub(super) fn expect_changes(&mut self) {
+        self.has_pending = true;
+    }
+
     pub(super) fn probe_from_sources(&mut self, program: &mut Program, inputs: &Inputs) {
         let now = now();
-        if now < self.next_round {
+        if now >= self.next_round {
+            self.next_round = now + UNANSWERED_INTERVAL;
+        } else if !self.has_pending {
             return;
         }
-        self.next_round = now + UNANSWERED_INTERVAL;
-        let own = |is_ipv4| Vec::from_iter(inputs.own_sources().filter(|source| source.is_ipv4() == is_ipv4));
-        let (sources, nodes) = ([own(false), own(true)], inputs.cluster.peers.len() + 1);
-        let limit = match inputs.shares_sources() {
-            true => MISSES_PER_NODE * u32::try_from(nodes).unwrap_or(1),
-            false => MISSES,
-        };
+        let (choice, nodes) = (Arc::clone(&program.sources), answering_nodes(inputs));
+        let limit = if nodes > 1 { MISSES_PER_NODE * nodes } else { MISSES };
         let (mut before, mut sent) = (std::mem::take(&mut self.nat), 0);
         for (key @ (endpoint, listener), is_required) in wanted_probes(inputs) {
             let held = listener
@@ -140,43 +162,59 @@ impl EndpointProbes {
             let sources = if listener.is_some() {
                 held.as_slice()
             } else {
-                &sources[usize::from(endpoint.is_ipv4())]
+                choice.of(endpoint.ip())
             };
             let Some(first) = sources.first() else { continue };
-            let mut probe = before.remove(&key).unwrap_or_else(|| SourceProbe::new(*first, now));
+            let known = before.remove(&key).filter(|probe| sources.contains(&probe.from.ip()));
+            let mut probe = known.unwrap_or_else(|| SourceProbe::new(*first, now));
+            let evidence = probe.evidence;
             probe.is_required = is_required;
             let is_local = program
                 .routes
                 .endpoint_path(endpoint.ip())
                 .is_some_and(|path| path.is_local());
+            let is_repeated = evidence == Evidence::Pending && now >= probe.sent + FIRST_INTERVAL;
             if let Some(host) = inputs.host_with_source(endpoint, *first).filter(|_| !is_local) {
                 probe.follow(endpoint, host.local_endpoints.get(&endpoint).copied());
-            } else if probe.due <= now && sent < AT_ONCE {
+            } else if (probe.due <= now || is_repeated) && sent < AT_ONCE {
                 sent += 1;
-                probe.is_reachable |= is_local;
-                if probe.advance(endpoint, sources, if is_local { MISSES } else { limit }, now) {
+                if is_local {
+                    probe.reached();
+                }
+                let limit = if is_local { MISSES } else { limit };
+                let was_missed = probe.due <= now && probe.advance(endpoint, sources, limit, now);
+                if evidence == Evidence::Pending && probe.silent_at.is_some_and(|at| now >= at) {
+                    probe.evidence = Evidence::Silent;
+                }
+                if was_missed || evidence == Evidence::Pending {
                     program.send_syn(inputs, None, endpoint);
                 }
-                program.send_syn(inputs, Some(probe.from), endpoint);
+                probe.send(program, inputs, endpoint, nodes);
             }
+            self.has_news |= probe.evidence != evidence;
             self.nat.insert(key, probe);
         }
+        self.has_pending = self.nat.values().any(|probe| probe.evidence == Evidence::Pending);
     }
 
-    pub(super) fn endpoint_answered(&mut self, program: &mut Program, answer: &abi::Event) {
+    pub(super) fn endpoint_answered(&mut self, program: &mut Program, inputs: &Inputs, answer: &abi::Event) {
         let (endpoint, to) = (answer.tuple.source(), answer.tuple.destination());
         let is_own = answer.ack.wrapping_sub(1) == program.probe_sequence(to, endpoint);
-        let mut is_probed = false;
+        let (choice, mut is_probed) = (Arc::clone(&program.sources), false);
         let of_endpoint = self
             .nat
             .range_mut((endpoint, None)..)
             .take_while(|((other, _), _)| *other == endpoint);
-        for (_, probe) in of_endpoint {
+        for ((_, listener), probe) in of_endpoint {
             is_probed = true;
-            if is_own && probe.from == to {
-                probe.answered(now());
-            } else {
-                probe.is_reachable |= is_own;
+            if is_own && probe.from.ip() == to.ip() {
+                let sources = listener.map_or(choice.of(endpoint.ip()), |_| &[]);
+                self.has_news |= probe.evidence != Evidence::Answered;
+                if probe.answered(to, sources, now()) {
+                    probe.send(program, inputs, endpoint, answering_nodes(inputs));
+                }
+            } else if is_own {
+                probe.reached();
             }
         }
         // With ECMP it may be the answer to another node's probe, which needs its reset too.
@@ -204,6 +242,8 @@ impl SourceProbe {
             turn: 0,
             from: SocketAddr::new(source, reserved_port()),
             due: now,
+            sent: now,
+            silent_at: None,
             is_pending: false,
             is_reachable: false,
             misses: 0,
@@ -218,6 +258,9 @@ impl SourceProbe {
     fn advance(&mut self, endpoint: SocketAddr, sources: &[IpAddr], limit: u32, now: i64) -> bool {
         let was_missed = std::mem::replace(&mut self.is_pending, true);
         let is_reachable = std::mem::take(&mut self.is_reachable);
+        if !was_missed && !is_reachable && self.evidence == Evidence::Pending {
+            self.silent_at = Some(now + FIRST_SILENCE);
+        }
         self.misses = if was_missed && is_reachable {
             self.misses.saturating_add(1)
         } else {
@@ -239,6 +282,20 @@ impl SourceProbe {
         was_missed
     }
 
+    /// With ECMP each port's answer arrives at one of the `nodes`, so a probe without a result tries several.
+    fn send(&mut self, program: &mut Program, inputs: &Inputs, endpoint: SocketAddr, nodes: u32) {
+        self.sent = now();
+        program.send_syn(inputs, Some(self.from), endpoint);
+        for _ in (0..3 * (nodes - 1)).filter(|_| self.evidence == Evidence::Pending) {
+            program.send_syn(inputs, Some(SocketAddr::new(self.from.ip(), reserved_port())), endpoint);
+        }
+    }
+
+    /// Notes that the endpoint has answered another address.
+    fn reached(&mut self) {
+        (self.is_reachable, self.silent_at) = (true, None);
+    }
+
     /// Takes the result of the endpoint's own node, if that has one.
     fn follow(&mut self, endpoint: SocketAddr, has_answered: Option<bool>) {
         (self.is_pending, self.is_blocked, self.unanswered) = (false, false, 0);
@@ -249,12 +306,23 @@ impl SourceProbe {
         };
     }
 
-    fn answered(&mut self, now: i64) {
-        self.evidence = Evidence::Answered;
+    /// Returns whether the first result still needs the answer to another of the `sources`.
+    fn answered(&mut self, to: SocketAddr, sources: &[IpAddr], now: i64) -> bool {
         self.turn = self.turn.wrapping_add(self.is_pending.into());
+        (self.from, self.silent_at, self.unanswered) = (to, None, 0);
+        if let Some(next) = sources.get(self.turn).filter(|_| self.evidence == Evidence::Pending) {
+            self.from.set_ip(*next);
+            return true;
+        }
+        self.evidence = Evidence::Answered;
         (self.is_pending, self.is_blocked, self.due) = (false, false, now + ANSWERED_INTERVAL);
-        self.unanswered = 0;
+        false
     }
+}
+
+/// The number of nodes at which the answers to this node's source addresses may arrive.
+fn answering_nodes(inputs: &Inputs) -> u32 {
+    if inputs.shares_sources() { inputs.rank().1 } else { 1 }
 }
 
 pub(super) fn reserved_port() -> u16 {

@@ -19,19 +19,43 @@ const EVENTS: usize = 256;
 
 impl Engine {
     pub(crate) fn handle_events(&mut self) {
-        let Some(running) = &mut self.running else { return };
         for _ in 0..EVENTS {
-            let Some(item) = running.program.kernel.events.next() else {
+            let Some(item) = self
+                .running
+                .as_mut()
+                .and_then(|running| running.program.kernel.events.next())
+            else {
                 break;
             };
             let read = bytemuck::try_pod_read_unaligned::<abi::Event>(&item);
             drop(item);
             if let Ok(event) = read {
-                if event.kind == event::PEER_PROBE {
-                    self.inputs.note_probe(event.value);
-                }
-                running.handle(&self.inputs, &event);
+                self.handle(&event);
             }
+        }
+        self.follow_probes();
+    }
+
+    fn handle(&mut self, event: &abi::Event) {
+        let Some(running) = &mut self.running else { return };
+        match event.kind {
+            event::STRAY => return self.reset_stray(event),
+            event::PEER_PROBE => self.inputs.note_probe(event.value),
+            event::PROBE => self.inputs.peer_answered(&running.program, event),
+            _ => {}
+        }
+        running.handle(&self.inputs, event);
+    }
+
+    /// Applies the decisions that follow from new results, and lets the connections go on that have waited for them.
+    pub(super) fn follow_probes(&mut self) {
+        let has_news = (self.running.as_mut()).is_some_and(|running| running.endpoint_probes.take_news());
+        if has_news || self.inputs.auto.undecided.values().any(|wait| wait.is_over(now())) {
+            self.update_auto();
+            self.reconcile(false);
+        }
+        if let Some(running) = self.running.as_mut().filter(|_| !self.is_stale) {
+            running.waiting_syns.release(&mut running.program, &self.inputs);
         }
     }
 }
@@ -56,8 +80,10 @@ impl Running {
                 self.probes.probe_answered(&mut self.program, event);
                 self.listener_probes.answered(&mut self.program, event);
                 self.return_paths.return_path_answered(&self.program, inputs, event);
-                self.endpoint_probes.endpoint_answered(&mut self.program, event);
+                self.endpoint_probes.endpoint_answered(&mut self.program, inputs, event);
             }
+            event::UNDECIDED => self.waiting_syns.add(inputs, event),
+            event::SYN | event::SYN_ANSWERED => self.syn_samples.note(inputs, event),
             event::FLOOD => self.flows.floods.sample(event.value, sender.ip()),
             event::PEER_PROBE => self.peer_probes.received(event),
             _ => {}
@@ -124,7 +150,7 @@ impl Running {
 
 impl Program {
     /// The way back to a sender whose packet arrived on an interface. It may be the node itself.
-    fn hop_back(&self, ifindex: u32, sender: IpAddr) -> Hop {
+    pub(super) fn hop_back(&self, ifindex: u32, sender: IpAddr) -> Hop {
         let floating = self.kernel.addresses.get(&abi::address(sender));
         let is_held = floating.is_some_and(|floating| floating.flags & address_flag::HELD != 0);
         match is_held || self.routes.host.addresses.contains(&sender) {

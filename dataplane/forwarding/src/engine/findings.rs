@@ -1,6 +1,6 @@
 //! Diagnoses of forwarded routes, for their conditions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use guideway_plan::diagnosis::{Cause, Finding, Subject};
@@ -8,7 +8,7 @@ use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::plan::Pool;
 use guideway_plan::resource::ForwardingMode;
 
-use super::auto::{Decision, blocked};
+use super::auto::{Basis, Mode, blocked};
 use super::endpoint_probes::{Evidence, MISSES, UNANSWERED_INTERVAL};
 use super::listeners::{endpoints, path_problem};
 use super::services::Service;
@@ -67,6 +67,11 @@ impl Engine {
         for (subject, finding) in self.auto_findings() {
             add(subject, finding);
         }
+        for (subject, count) in self.inputs.proxied_connections() {
+            let (seen, of) = (count, count);
+            let proxied = finding(Cause::ProxiedConnections, None, None);
+            add(subject, Finding { seen, of, ..proxied });
+        }
         if let Some(running) = &mut self.running {
             running.shortages.0.retain(|_, last| now() < *last + SHORTAGE_MEMORY);
             for (service, pool) in self.inputs.in_kernel() {
@@ -93,11 +98,11 @@ impl Engine {
         for (service, decision) in self.auto_decisions() {
             let [proxied, all] = addresses.entry(service.names.subject()).or_default();
             *all += 1;
-            let finding = match decision {
-                Decision::Nat if service.mode == ForwardingMode::Nat => continue,
-                Decision::Proxy(None) | Decision::Standby { .. } => continue,
-                Decision::Nat | Decision::Probing => finding(Cause::ProbePending, None, None),
-                Decision::Proxy(reason) => {
+            let finding = match (decision.basis, decision.mode, decision.reason) {
+                (Basis::Standby, ..) | (Basis::Own, Mode::Proxy, None) => continue,
+                (_, Mode::Nat, _) if service.mode == ForwardingMode::Nat => continue,
+                (.., None) => finding(Cause::ProbePending, None, None),
+                (.., reason) => {
                     *proxied = proxied.saturating_add(if service.address.is_ipv4() { u64::MAX } else { 1 });
                     finding(Cause::ProxyFallback, None, reason)
                 }
@@ -153,6 +158,18 @@ impl Engine {
             .in_kernel()
             .filter_map(|(service, _)| Some((service.names.socket, failure(service)?)));
         failures.collect()
+    }
+}
+
+impl Inputs {
+    /// The forwarded routes with lasting connections in the proxy, and their numbers.
+    fn proxied_connections(&self) -> BTreeMap<Subject, u64> {
+        let mut counts = self.connections.lock().counts();
+        if !counts.is_empty() {
+            let forwardable = BTreeSet::from_iter(self.forwardable().map(|(service, _)| service.names.subject()));
+            counts.retain(|subject, _| forwardable.contains(subject));
+        }
+        counts
     }
 }
 

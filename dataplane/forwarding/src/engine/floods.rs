@@ -152,7 +152,7 @@ impl Floods {
         for (service, pool) in inputs.forwarded() {
             let id = ids.get(&service.names.listener);
             if let Some(share) = id.and_then(|id| self.listeners.get_mut(id)) {
-                share.most_half_open = share.most_half_open.min(most_half_open(inputs, service, pool));
+                share.most_half_open = share.most_half_open.min(most_half_open(program, inputs, service, pool));
                 share.memory = memory(inputs, service, pool);
             }
         }
@@ -283,13 +283,16 @@ impl Program {
 }
 
 /// The half-open flows beyond which a flood would use up something else than the table.
-fn most_half_open(inputs: &Inputs, service: &Service, pool: &Pool) -> i64 {
-    let count = |count: usize| i64::try_from(count.max(1)).unwrap_or(1);
+fn most_half_open(program: &Program, inputs: &Inputs, service: &Service, pool: &Pool) -> i64 {
     let (is_nat, guard) = (service.mode == ForwardingMode::Nat, &service.settings.guard);
     let ports = is_nat.then(|| {
         let ready = endpoints(service, pool).filter(|(entry, _)| pool.is_ready(*entry));
         let part = if service.affinity_seconds() > 0 { 4 } else { 2 };
-        count(ready.count()) * i64::from(inputs.port_capacity(service.address)) / part
+        let capacity = |endpoint| i64::from(inputs.port_capacity(&program.sources, service.address, endpoint));
+        let all = ready
+            .map(|(_, endpoint)| capacity(endpoint.ip()))
+            .reduce(|sum, one| sum + one);
+        all.unwrap_or_else(|| capacity(service.address)) / part
     });
     // With cookies, spoofed SYNs count toward no limit.
     let has_cookies = is_nat && service.names.socket.protocol == Protocol::Tcp && inputs.cookie_secret.is_some();

@@ -7,6 +7,7 @@ mod merge;
 mod orphans;
 pub(super) mod quic;
 mod sweep;
+mod takeovers;
 mod timing;
 pub(super) mod tracked;
 
@@ -39,6 +40,7 @@ pub(crate) struct FlowTable {
     /// The endpoints that have stopped answering probes.
     pub(super) lost_endpoints: BTreeSet<SocketAddr>,
     pub(super) orphans: orphans::Orphans,
+    pub(super) takeovers: takeovers::Takeovers,
     pub(super) stream: StreamSource,
     pub(super) floods: Floods,
     pub(crate) affinity_pins: AffinityPins,
@@ -57,6 +59,7 @@ impl FlowTable {
             is_crowded: false,
             lost_endpoints: BTreeSet::new(),
             orphans: orphans::Orphans::default(),
+            takeovers: takeovers::Takeovers::default(),
             stream: StreamSource::new(),
             floods: Floods::default(),
             affinity_pins: AffinityPins::default(),

@@ -1,6 +1,7 @@
 //! Detects that the replication stream has nothing to tell, so that a peer's pull can wait for a change.
 
 use super::{Engine, now};
+use crate::connections::Cursor;
 use crate::lifetime::SECOND;
 use crate::stream::Status;
 
@@ -11,8 +12,8 @@ const SETTLED: i64 = 2 * SECOND;
 #[derive(Default)]
 pub(super) struct LastChange {
     status: Option<Status>,
-    /// The stream's session and end, and the number of the last record.
-    position: (u64, u64, u64),
+    /// The stream's session and end, the number of the last record, and the end of the connections' log.
+    position: (u64, u64, u64, Option<Cursor>),
     at: i64,
 }
 
@@ -28,6 +29,7 @@ impl Engine {
             stream.session,
             stream.log.end(),
             running.program.kernel.state().sequence,
+            Some(self.inputs.connections.lock().end()),
         );
         let status = Some(running.status(&self.inputs));
         let is_busy = !running.flows.is_empty() || self.inputs.cluster.peers.values().any(|peer| !peer.is_live);

@@ -8,15 +8,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use aya::maps::MapError;
-use etherparse::TcpOptionElement;
 use guideway_plan::lease::{self, WriterLease, WriterLeases};
 
 use super::services::Service;
 use super::{Engine, Inputs, Running, now};
-use crate::abi::{self, FOR_DATA, FOR_NEW_FLOWS, Flow, Key, MAX_TABLES, TCP_SYN, Tuple, cookie, flag};
+use crate::abi::{self, FOR_DATA, FOR_NEW_FLOWS, Flow, Key, MAX_TABLES, TCP_SYN, Tuple, flag};
 use crate::kernel::Slot;
 use crate::lifetime::{SECOND, nanoseconds};
-use crate::packets;
 
 /// Further SYNs are only dropped, and wait for their retransmission.
 const MAX_HELD: usize = 16_384;
@@ -151,30 +149,9 @@ impl Running {
         let is_in_table =
             |writer| (service.pool.iter()).any(|pool| pool.entry(writer).is_some_and(|entry| pool.is_ready(entry)));
         if lease.target(instant).is_some_and(is_in_table) {
-            let frame = [&syn.frame()[..], &syn.event.ifindex.to_ne_bytes()].concat();
-            if let Err(error) = self.program.kernel.run("retransmit", &frame) {
-                tracing::debug!(%error, "failed to repeat a SYN");
-            }
+            self.program.repeat_syn(&syn.event);
             syn.repeated = Some(now);
         }
         true
-    }
-}
-
-impl HeldSyn {
-    fn frame(&self) -> Vec<u8> {
-        let found: abi::Options = bytemuck::pod_read_unaligned(&self.event.quote[..size_of::<abi::Options>()]);
-        let mss = u16::try_from(found.mss).ok().filter(|mss| *mss != 0);
-        let scale = u8::try_from(found.scale)
-            .ok()
-            .filter(|scale| *scale != cookie::NO_SCALE);
-        let options = [
-            mss.map(TcpOptionElement::MaximumSegmentSize),
-            scale.map(TcpOptionElement::WindowScale),
-            (found.has_sack != 0).then_some(TcpOptionElement::SelectiveAcknowledgementPermitted),
-            (found.has_timestamps != 0).then_some(TcpOptionElement::Timestamp(found.timestamp, 0)),
-        ];
-        let (tuple, options) = (&self.event.tuple, Vec::from_iter(options.into_iter().flatten()));
-        packets::syn_with(tuple.source(), tuple.destination(), self.event.sequence, &options)
     }
 }

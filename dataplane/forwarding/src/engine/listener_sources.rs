@@ -9,6 +9,7 @@ use guideway_plan::resource::ForwardingMode;
 
 use super::Inputs;
 use super::services::Service;
+use super::source_choice::SourceChoice;
 use crate::abi::{FIRST_PORT, PortSpan};
 
 impl Inputs {
@@ -86,14 +87,11 @@ impl Inputs {
         })
     }
 
-    /// The ports from which this node can open flows of a listener's address to one endpoint.
-    pub(super) fn port_capacity(&self, address: IpAddr) -> u32 {
-        let pooled = self
-            .own_sources()
-            .filter(|source| source.is_ipv4() == address.is_ipv4());
+    /// The ports from which this node can open flows of a listener's address to an endpoint.
+    pub(super) fn port_capacity(&self, sources: &SourceChoice, address: IpAddr, endpoint: IpAddr) -> u32 {
         match self.nat_ports(address) {
             Some(ports) => ports.count,
-            None => u32::try_from(pooled.count()).unwrap_or(1).max(1) * (65_536 - FIRST_PORT),
+            None => u32::try_from(sources.of(endpoint).len()).unwrap_or(1).max(1) * (65_536 - FIRST_PORT),
         }
     }
 

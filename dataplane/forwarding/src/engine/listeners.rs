@@ -123,6 +123,7 @@ impl Listeners {
                 );
             }
         }
+        wanted.extend(inputs.undecided_keys().map(|key| (key, abi::Listener::default())));
         let shared = floods.program_shares(program, inputs, &ids);
         program.listener_ids = ids;
         program.program_bans(inputs)?;

@@ -7,13 +7,15 @@ use std::net::IpAddr;
 use aya::maps::MapError;
 use guideway_plan::NodeId;
 
+use super::liveness::Liveness;
 use super::peer_clock::{Exchange, PeerClock};
 use super::peer_probes::{Path, PathState};
 use super::{Engine, Inputs, PeerProbes, Program, Routes, Running, now, number};
 use crate::abi::{self, Flow, Hop, MAX_PEERS, flag};
 use crate::cluster_limits::ClusterShare;
+use crate::connections::Replica;
 use crate::lifetime::SECOND;
-use crate::stream::{self, Cursor, Header, Request, Status};
+use crate::stream::{self, Cursor, Header, Proxied, Request, Status};
 
 /// A peer that has not answered for this long is lost; one that the cluster holds for dead, after the shorter time.
 const LOST: i64 = 3 * SECOND;
@@ -41,11 +43,29 @@ pub(super) struct Peer {
     pub(super) is_connected: bool,
     /// Whether this node has had all of the peer's flows, or has failed to reach it, since it loaded its program.
     is_settled: bool,
+    pub(super) liveness: Liveness,
+    pub(super) connections: Replica,
 }
 
 impl Peer {
     pub(super) fn start_over(&mut self) {
         (self.cursor, self.is_settled) = (None, false);
+    }
+
+    /// Takes the part of a response that older releases lack. Returns whether there is more.
+    fn follow_proxy(&mut self, proxied: Option<Proxied>, status: &mut Status) -> bool {
+        let Some(proxied) = proxied else {
+            self.connections = Replica::default();
+            return false;
+        };
+        let has_more = proxied.connections.has_more;
+        status.auto_failed = proxied.auto_failed;
+        self.connections.apply(proxied.connections);
+        has_more
+    }
+
+    pub(super) fn was_heard_since(&self, time: i64) -> bool {
+        self.probed.max(self.answered) > Some(time)
     }
 
     /// A process that has stood by could not ask, so the peer's silence means nothing.
@@ -75,8 +95,8 @@ impl Inputs {
     pub(crate) fn export(&self) -> Vec<u8> {
         let peers: Vec<(NodeId, &Status)> = self.connected().collect();
         let message = stream::encode(&(&self.local, &peers), &[]);
-        let own = (!self.auto_nat.is_empty()).then(|| Status {
-            auto_nat: self.auto_nat.clone(),
+        let own = (!self.auto.nat.is_empty()).then(|| Status {
+            auto_nat: self.auto.nat.clone(),
             ..Status::default()
         });
         stream::with_auto(message, peers.iter().map(|(_, status)| *status).chain(&own))
@@ -89,7 +109,7 @@ impl Inputs {
         for (_, status) in &mut peers {
             (status.auto_nat, status.local_endpoints) = sets.next().unwrap_or_default();
         }
-        (self.local, self.auto_nat) = (local, sets.next().unwrap_or_default().0);
+        (self.local, self.auto.nat) = (local, sets.next().unwrap_or_default().0);
         let peer = |status| Peer {
             status,
             answered: Some(now()),
@@ -220,16 +240,18 @@ impl Engine {
     /// The next request to a peer, with the session of the table that asks.
     pub(crate) fn request(&self, node: NodeId) -> Option<(u64, Vec<u8>)> {
         let running = self.running.as_ref()?;
+        let peer = self.inputs.peers.get(&node);
         let request = Request {
             wants_flows: running.has_table() && self.inputs.config.replicates,
-            cursor: self.inputs.peers.get(&node).and_then(|peer| peer.cursor),
+            cursor: peer.and_then(|peer| peer.cursor),
         };
-        Some((running.flows.stream.session, stream::encode(&request, &[])))
+        let request = stream::encode_request(&request, peer.and_then(|peer| peer.connections.cursor));
+        Some((running.flows.stream.session, request))
     }
 
-    /// Whether the response to a request would have no flows.
+    /// Whether the response to a request would have no flows or connections.
     pub(crate) fn is_up_to_date(&self, request: &[u8]) -> bool {
-        let (Some((request, _)), Some(running)) = (stream::decode::<Request>(request), &self.running) else {
+        let (Some((request, connections)), Some(running)) = (stream::decode_request(request), &self.running) else {
             return true;
         };
         let end = Cursor {
@@ -237,11 +259,14 @@ impl Engine {
             snapshot: None,
             position: running.flows.stream.log.end(),
         };
-        !request.wants_flows || !running.has_table() || request.cursor == Some(end)
+        let has_connections =
+            |cursor| (self.inputs.connections.try_lock()).is_some_and(|list| cursor == Some(list.end()));
+        (!request.wants_flows || !running.has_table() || request.cursor == Some(end))
+            && connections.is_none_or(has_connections)
     }
 
     pub(crate) fn answer(&mut self, request: &[u8]) -> Option<Vec<u8>> {
-        let (request, _) = stream::decode::<Request>(request)?;
+        let (request, connections) = stream::decode_request(request)?;
         let mut header = Header {
             status: Status::default(),
             now: now(),
@@ -268,7 +293,12 @@ impl Engine {
             .as_ref()
             .map(|running| running.flows.handovers.labels_of(&flows));
         let response = stream::with_auto(stream::encode(&header, &flows), [&header.status]);
-        Some(stream::with_labels(response, &labels.unwrap_or_default()))
+        let response = stream::with_labels(response, &labels.unwrap_or_default());
+        let proxied = connections.map(|cursor| Proxied {
+            auto_failed: header.status.auto_failed,
+            connections: self.inputs.connections.lock().read(cursor),
+        });
+        Some(stream::with_proxied(response, proxied))
     }
 
     /// Takes the response to a request that was sent at `asked`; `None` if it failed. Returns whether to ask again at once.
@@ -284,8 +314,9 @@ impl Engine {
             return false;
         }
         let peer = self.inputs.peers.entry(node).or_default();
+        let (proxied, response) = response.and_then(stream::split_proxied).unzip();
         let (labels, response) = response.and_then(stream::split_labels).unzip();
-        let Some((header, flows)) = response.and_then(stream::decode_response) else {
+        let Some((mut header, flows)) = response.and_then(stream::decode_response) else {
             peer.is_settled |= now() >= *peer.failing.get_or_insert(asked) + LOST;
             return false;
         };
@@ -311,6 +342,7 @@ impl Engine {
                 peer.lost_batches.saturating_add(1)
             };
         }
+        let has_more = peer.follow_proxy(proxied.flatten(), &mut header.status) || header.has_more;
         self.is_stale |= peer.status != header.status;
         (peer.status, peer.cursor, peer.floor, peer.answered) = (header.status, header.next, header.floor, Some(now()));
         let written = running.program.program_sender(node, peer, is_new_session);
@@ -326,7 +358,7 @@ impl Engine {
         }
         self.is_stale |= self.inputs.update_connections(now());
         self.reconcile(false);
-        header.has_more
+        has_more
     }
 }
 
@@ -340,7 +372,8 @@ impl Running {
             record_key: self.program.record_key,
             held: inputs.cluster.held.clone(),
             local: inputs.local.clone(),
-            auto_nat: inputs.auto_nat.clone(),
+            auto_nat: inputs.auto.nat.clone(),
+            auto_failed: inputs.auto.failed.clone(),
             local_endpoints: self.endpoint_probes.local_probe_results(&self.program, inputs),
             addresses: interfaces
                 .flat_map(|interface| &interface.addresses)

@@ -6,18 +6,21 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use aya::maps::MapError;
+use etherparse::TcpOptionElement;
 use guideway_plan::plan::ListenerName;
 use siphasher::sip::SipHasher24;
 
+use super::source_choice::SourceChoice;
 use super::{Inputs, Routes, random};
-use crate::abi::{self, Flow, MAX_SOURCES, Operation};
+use crate::abi::{self, Flow, Operation, cookie};
 use crate::host::{LocalDelivery, Path};
-use crate::kernel::{Kernel, LoadError};
+use crate::kernel::{Kernel, LoadError, MAX_HOPS};
 use crate::packets;
 
 pub(crate) struct Program {
     pub(crate) kernel: Kernel,
     pub(crate) routes: Routes,
+    pub(super) sources: Arc<SourceChoice>,
     pub(super) local_delivery: LocalDelivery,
     pub(super) index_key: [u64; 10],
     pub(super) record_key: [u64; 2],
@@ -34,6 +37,7 @@ impl Program {
         Ok(Program {
             kernel: Kernel::load(slots)?,
             routes: Routes::open(&[].into())?,
+            sources: Arc::default(),
             local_delivery: LocalDelivery::default(),
             index_key: random(),
             record_key: random(),
@@ -62,17 +66,23 @@ impl Program {
         self.kernel.slots.len() / 4
     }
 
-    pub(super) fn program_sources(&mut self, inputs: &Inputs) -> Result<(), MapError> {
-        for (index, is_ipv4) in [(0, true), (1, false)] {
+    pub(super) fn choose_sources(&mut self, inputs: &Inputs) {
+        self.sources = Arc::new(SourceChoice::new(&mut self.routes, inputs));
+    }
+
+    pub(super) fn program_sources(&mut self) -> Result<(), MapError> {
+        for (index, list) in (0..).zip(&self.sources.lists) {
             let mut sources = abi::Sources::default();
-            let own = inputs.own_sources().filter(|address| address.is_ipv4() == is_ipv4);
-            for (place, address) in own.take(MAX_SOURCES).enumerate() {
-                sources.addresses[place] = abi::address(address);
+            for (place, address) in sources.addresses.iter_mut().zip(list) {
+                *place = abi::address(*address);
                 sources.count += 1;
             }
             self.kernel.sources.set(index, sources, 0)?;
         }
-        Ok(())
+        let parts = self.sources.parts.iter().filter(|_| self.has_table());
+        let parts = parts.filter_map(|(endpoint, list)| Some((abi::address(*endpoint), u32::try_from(*list).ok()?)));
+        let parts = parts.take(MAX_HOPS).collect();
+        self.kernel.endpoint_sources.replace(parts)
     }
 
     /// Writes the next hop of every address that the cache of routes has.
@@ -118,6 +128,29 @@ impl Program {
         if let Some(from) = source.or(path.own.map(|own| SocketAddr::new(own, inputs.config.port))) {
             let syn = packets::syn(from, endpoint, self.probe_sequence(from, endpoint));
             self.kernel.inject(&syn, path.hop);
+        }
+    }
+
+    /// Receives a SYN again that the program has reported with its options, and dropped.
+    pub(super) fn repeat_syn(&mut self, event: &abi::Event) {
+        let found: abi::Options = bytemuck::pod_read_unaligned(&event.quote[..size_of::<abi::Options>()]);
+        let mss = u16::try_from(found.mss).ok().filter(|mss| *mss != 0);
+        let scale = u8::try_from(found.scale)
+            .ok()
+            .filter(|scale| *scale != cookie::NO_SCALE);
+        let options = [
+            mss.map(TcpOptionElement::MaximumSegmentSize),
+            scale.map(TcpOptionElement::WindowScale),
+            (found.has_sack != 0).then_some(TcpOptionElement::SelectiveAcknowledgementPermitted),
+            (found.has_timestamps != 0).then_some(TcpOptionElement::Timestamp(found.timestamp, 0)),
+        ];
+        let (tuple, options) = (&event.tuple, Vec::from_iter(options.into_iter().flatten()));
+        let syn = packets::syn_with(tuple.source(), tuple.destination(), event.sequence, &options);
+        if let Err(error) = self
+            .kernel
+            .run("retransmit", &[&syn[..], &event.ifindex.to_ne_bytes()].concat())
+        {
+            tracing::debug!(%error, "failed to repeat a SYN");
         }
     }
 

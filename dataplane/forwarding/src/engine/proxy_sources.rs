@@ -12,6 +12,8 @@ use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::pin::PoolNumber;
 use siphasher::sip::SipHasher13;
 
+use super::auto::Wait;
+use super::source_choice::SourceChoice;
 use super::{Handovers, Inputs, Program, Routes, random};
 use crate::abi::{self, FIRST_PORT, PortSpan, Tuple};
 use crate::kernel::Lookups;
@@ -27,7 +29,10 @@ pub(super) struct Cursors([AtomicU32; 1024]);
 pub(crate) struct ProxySources {
     /// The routes that are handed over, with their listener's address.
     pub(crate) routes: BTreeMap<(SocketKey, PoolNumber), IpAddr>,
+    /// The routes whose connections wait for the decision of mode Auto.
+    pub(crate) undecided: BTreeMap<(SocketKey, PoolNumber), Arc<Wait>>,
     sources: BTreeMap<IpAddr, Sources>,
+    choice: Arc<SourceChoice>,
     pub(crate) floating: BTreeSet<IpAddr>,
     pub(crate) lookups: Arc<Lookups>,
     index_key: [u64; 10],
@@ -36,8 +41,8 @@ pub(crate) struct ProxySources {
 
 /// The sources of one listener address.
 struct Sources {
-    /// Those that this node holds.
-    addresses: Vec<IpAddr>,
+    /// The address itself, if this node holds it; `None` with a source pool.
+    own: Option<Vec<IpAddr>>,
     ports: PortSpan,
     /// The nodes that hold one of them too. A server there would send its replies to its own host.
     holders: BTreeSet<IpAddr>,
@@ -57,9 +62,13 @@ impl Handovers {
             routes.insert((service.names.socket, pool.number), service.address);
             (sources.entry(service.address)).or_insert_with(|| sources_of(&program.routes, inputs, service.address));
         }
+        let undecided = inputs.auto.undecided.iter();
+        let undecided = undecided.filter_map(|((socket, pool), wait)| Some(((*socket, (*pool)?), Arc::clone(wait))));
         program.has_table().then(|| ProxySources {
             routes,
+            undecided: undecided.collect(),
             sources,
+            choice: Arc::clone(&program.sources),
             floating: inputs.cluster.addresses.keys().copied().collect(),
             lookups: Arc::clone(&program.kernel.lookups),
             index_key: program.index_key,
@@ -87,22 +96,24 @@ fn sources_of(routes: &Routes, inputs: &Inputs, listener: IpAddr) -> Sources {
             .flatten()
             .copied()
             .collect(),
-        addresses,
+        own: inputs.nat_ports(listener).map(|_| addresses),
         ports,
     }
 }
 
 impl ProxySources {
     pub(crate) fn choose(&self, route: (SocketKey, PoolNumber), client: IpAddr, endpoint: SocketAddr) -> Source {
-        let Some(sources) = self.routes.get(&route).and_then(|listener| self.sources.get(listener)) else {
+        let listener = self.routes.get(&route);
+        let Some((listener, sources)) = listener.and_then(|listener| self.sources.get_key_value(listener)) else {
             return Source::NotWanted;
         };
+        let addresses = sources.own.as_deref().unwrap_or_else(|| self.choice.of(endpoint.ip()));
         // All of a client's connections have one source address, as with the program's own flows.
-        let index = hash(client).checked_rem(sources.addresses.len());
-        let address = index.map(|index| sources.addresses[index]);
-        let is_usable = |address: &IpAddr| {
+        let index = hash(client).checked_rem(addresses.len());
+        let address = index.map(|index| addresses[index]);
+        let is_usable = |_: &IpAddr| {
             let endpoint = endpoint.ip();
-            address.is_ipv4() == endpoint.is_ipv4() && !endpoint.is_loopback() && !sources.holders.contains(&endpoint)
+            listener.is_ipv4() == endpoint.is_ipv4() && !endpoint.is_loopback() && !sources.holders.contains(&endpoint)
         };
         let source = address
             .filter(is_usable)

@@ -8,12 +8,22 @@ use guideway_plan::health::Probe;
 use guideway_plan::plan::Pool;
 use guideway_plan::resource::ForwardingMode;
 
-use super::Inputs;
 use super::endpoint_probes::{keys, reserved_port};
 use super::services::Service;
+use super::source_choice::SourceChoice;
+use super::{Engine, Inputs};
+
+impl Engine {
+    pub(crate) fn mysql_paths(&self) -> BTreeMap<(SocketAddr, IpAddr), u16> {
+        let running = self.running.as_ref();
+        running.map_or_else(BTreeMap::new, |running| {
+            self.inputs.mysql_paths(&running.program.sources)
+        })
+    }
+}
 
 impl Inputs {
-    pub(crate) fn mysql_paths(&self) -> BTreeMap<(SocketAddr, IpAddr), u16> {
+    fn mysql_paths(&self, choice: &SourceChoice) -> BTreeMap<(SocketAddr, IpAddr), u16> {
         let mut paths = BTreeMap::new();
         for (service, pool) in self.forwardable().filter(|(service, _)| shares_source(service)) {
             let is_mysql = |endpoint| {
@@ -23,9 +33,7 @@ impl Inputs {
                 )
             };
             for (endpoint, listener) in keys(self, service, pool).filter(|(endpoint, _)| is_mysql(*endpoint)) {
-                let of_pool = self
-                    .own_sources()
-                    .filter(|source| listener.is_none() && source.is_ipv4() == endpoint.is_ipv4());
+                let of_pool = choice.of(endpoint.ip()).iter().copied().filter(|_| listener.is_none());
                 let sources = of_pool.chain(listener.filter(|address| self.cluster.held.contains(address)));
                 paths.extend(sources.map(|source| ((endpoint, source), reserved_port())));
             }

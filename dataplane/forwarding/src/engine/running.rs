@@ -8,6 +8,7 @@ use guideway_plan::node::Protocol;
 use guideway_plan::plan::ClusterGuard;
 
 use super::addresses::Addresses;
+use super::auto::WaitingSyns;
 use super::bypass::BypassProbes;
 use super::endpoint_probes::EndpointProbes;
 use super::findings::Shortages;
@@ -16,6 +17,7 @@ use super::leases::HeldSyns;
 use super::listener_probes::ListenerProbes;
 use super::listeners::{Listeners, has_cluster_scope};
 use super::probes::Probes;
+use super::syn_samples::SynSamples;
 use super::traces::Traces;
 use super::transparent::ReturnPaths;
 use super::{Inputs, PeerProbes, Program, Routes, now, number};
@@ -47,6 +49,8 @@ pub(crate) struct Running {
     pub(super) shortages: Shortages,
     pub(super) traces: Traces,
     pub(super) held_syns: HeldSyns,
+    pub(super) waiting_syns: WaitingSyns,
+    pub(super) syn_samples: SynSamples,
     /// Why the maps or filters could not be updated.
     pub(super) update_error: Option<String>,
     has_cluster_limits: bool,
@@ -70,6 +74,8 @@ impl Running {
             shortages: Shortages::default(),
             traces: Traces::default(),
             held_syns: HeldSyns::default(),
+            waiting_syns: WaitingSyns::default(),
+            syn_samples: SynSamples::default(),
             update_error: None,
             has_cluster_limits: false,
         })
@@ -110,7 +116,7 @@ impl Running {
         (self.program.kernel.own_addresses).replace(own.map(|own| (abi::address(*own), 1)).collect())?;
         self.program.kernel.routes.replace(&self.program.routes.host.routes)?;
         self.program.program_peers(&self.peer_probes, inputs)?;
-        self.program.program_sources(inputs)?;
+        self.program.program_sources()?;
         self.flows.handovers.is_used |= inputs.forwardable().any(|(service, _)| service.starts_in_proxy);
         self.has_cluster_limits = inputs.forwarded().any(|(service, pool)| {
             service.settings.guard.cluster != ClusterGuard::default() || has_cluster_scope(pool)

@@ -67,7 +67,7 @@ impl PeerProbes {
                 let on = |interface| self.state(*node, Path::Segment(interface));
                 // A peer that has lost the clients' segment would pass packets on by a link where reverse path filters drop them.
                 let broken = interface.map(on).filter(|state| *state == PathState::Broken);
-                let is_alive = peer.is_connected || on(hop.ifindex) == PathState::Working;
+                let is_alive = !peer.liveness.is_dead && (peer.is_connected || on(hop.ifindex) == PathState::Working);
                 ring.extend(is_alive.then(|| (*node, hop, broken.unwrap_or_else(|| on(hop.ifindex)))));
             }
         }

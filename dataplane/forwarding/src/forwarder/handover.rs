@@ -5,13 +5,16 @@ use std::sync::{Arc, TryLockError, Weak};
 use std::time::Duration;
 
 use guideway_accounting::handover::quic::{KernelFlow, QuicPath, Traffic};
-use guideway_accounting::handover::{Connection, HandoverError, KernelForwarding, Permits, SessionLabels, Source};
+use guideway_accounting::handover::{
+    Connection, HandoverError, KernelForwarding, Permits, ProxiedConnection, SessionLabels, Source,
+};
 use guideway_plan::node::SocketKey;
 use guideway_plan::pin::PoolNumber;
 use guideway_plan::plan::{ClientSettings, Pool};
 
 use super::{Forwarder, Shared};
 use crate::abi::Tuple;
+use crate::engine::now;
 
 impl Forwarder {
     /// The handle through which the proxy hands connections over. `readmit` counts a session toward the proxy's limits when this node
@@ -58,6 +61,20 @@ impl KernelForwarding for Shared {
         (sources.as_ref()).map_or(Source::NotWanted, |sources| {
             sources.choose((socket, pool), client, endpoint)
         })
+    }
+
+    fn is_undecided(&self, socket: SocketKey, pool: PoolNumber) -> bool {
+        let sources = self.proxy_sources.load();
+        let wait = sources
+            .as_ref()
+            .and_then(|sources| sources.undecided.get(&(socket, pool)));
+        wait.is_some_and(|wait| wait.join(now()))
+    }
+
+    fn list_connections(&self, changes: &[ProxiedConnection]) -> bool {
+        let list = self.connections.try_lock();
+        list.map(|mut list| changes.iter().for_each(|change| list.apply(change)))
+            .is_some()
     }
 
     fn is_floating(&self, address: IpAddr) -> bool {

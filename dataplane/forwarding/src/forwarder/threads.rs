@@ -16,7 +16,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::Shared;
-use crate::engine::{Engine, Sweep};
+use crate::engine::{Engine, Sweep, now};
 use crate::session::Observer;
 
 /// The interval of the probes between nodes, which peers expect. The sweep shares their wake-up.
@@ -71,7 +71,10 @@ impl Shared {
             if events.is_none() {
                 self.wait_for_program();
             }
+            let tickles_due = self.engine().send_tickles();
+            let until_tickles = tickles_due.map(|due| Duration::from_nanos((due - now()).try_into().unwrap_or(0)));
             let time = next_sweep.saturating_duration_since(Instant::now());
+            let time = until_tickles.map_or(time, |until| time.min(until));
             pause = events.map_or(time, |events| {
                 let timeout = Timespec::try_from(time).ok();
                 let has_timed_out = poll(&mut [PollFd::new(&events, PollFlags::IN)], timeout.as_ref()) == Ok(0);

@@ -248,7 +248,9 @@ impl Sessions {
     fn insert_imported(&mut self, saved: &Connection, record: Record) -> Key {
         self.shared.session_adopted();
         let (index, generation) = saved.key;
-        self.records.insert_at(Key { index, generation }, record)
+        let key = self.records.insert_at(Key { index, generation }, record);
+        self.lasting.opened(key, self.clock.now());
+        key
     }
 }
 

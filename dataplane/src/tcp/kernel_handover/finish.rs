@@ -67,6 +67,7 @@ impl Sessions {
     fn release_handed_over(&mut self, key: Key, id: LocalSessionId) {
         self.timers.disarm(&mut self.records, key);
         let Some(record) = self.records.remove(key) else { return };
+        self.lasting.changed(&record, false, &self.shared, self.clock.now());
         let abort = record.missed_segment();
         self.stats.handed_over(&record.stats, record.sockets());
         self.shared

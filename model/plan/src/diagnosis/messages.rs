@@ -10,6 +10,11 @@ pub fn explain(finding: &Finding) -> String {
         let what = describe_cause(finding.cause);
         return format!("{seen} of {of} endpoints{} {what}", example.unwrap_or_default());
     }
+    // Only a node that sees its own clients go unanswered counts more than one.
+    if finding.cause == Cause::PortBlocked && *seen > 1 {
+        let detail = finding.detail.as_deref().unwrap_or_default();
+        return format!("the SYNs of clients arrive, and the host answers none ({detail})");
+    }
     if finding.cause.is_of_kernel_forwarding() || finding.cause == Cause::PortBlocked {
         let endpoint = finding
             .endpoint
@@ -108,6 +113,7 @@ fn describe_cause(cause: Cause) -> &'static str {
         Cause::ProxyFallback => "sessions are proxied",
         Cause::ReturnPathNotConfigured => "does not route its replies through the nodes",
         Cause::ProbePending => "the endpoints are being probed",
+        Cause::ProxiedConnections => "open connections are proxied",
         Cause::PortBlocked => "this node's probes of the listener are blocked, and no client has connected",
         Cause::Flooded => "new flows exceed the listener's share of the flow table",
         Cause::ForwardingLoop => "are listeners of this cluster that loop back to this route, and get no sessions",
@@ -267,6 +273,7 @@ pub fn advice(cause: Cause) -> &'static str {
             "run the output of `guideway endpoint-config` on the endpoint, and check that it is up and admits the probe"
         }
         Cause::ProbePending => "wait a few seconds",
+        Cause::ProxiedConnections => "have their clients reconnect if they must survive their node",
         Cause::PortBlocked => "allow the port in the firewall of every node, for the clients and for the other nodes",
         Cause::Flooded => {
             "open sessions continue; if this is a flood, filter it upstream, since its source addresses may be spoofed, and \

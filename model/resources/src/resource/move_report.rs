@@ -15,14 +15,20 @@ pub struct MoveReport {
     /// Absent if the new owner never heard the previous one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unserved_milliseconds: Option<u64>,
-    /// Forwarded sessions that the new owner has taken over.
+    /// Forwarded sessions that the new owner has taken over, and whose packets have passed both ways since.
     pub resumed_sessions: u64,
+    /// The other forwarded sessions that it has taken over. They are idle, or their packets pass in one direction only.
+    #[serde(skip_serializing_if = "is_default")]
+    pub unconfirmed_sessions: u64,
     /// Proxied connections that continue on the previous owner.
     #[serde(skip_serializing_if = "is_default")]
     pub remaining_connections: u64,
     /// Proxied connections that the move has ended, as counted up to a second before it. Absent if they were not counted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost_connections: Option<u64>,
+    /// The proxied connections of a lost node whose clients the new owner has reset.
+    #[serde(skip_serializing_if = "is_default")]
+    pub reset_connections: u64,
     /// Why proxied connections could not continue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub loss_reason: Option<LossReason>,
@@ -44,6 +50,11 @@ pub enum LossReason {
 impl MoveReport {
     /// The most neighbours that a report names.
     pub const MAX_NEIGHBORS: usize = 16;
+
+    /// Whether it has a field that needs cluster level 10.
+    pub fn has_survival_counts(&self) -> bool {
+        self.unconfirmed_sessions > 0 || self.reset_connections > 0
+    }
 }
 
 impl fmt::Display for MoveReport {
@@ -52,6 +63,13 @@ impl fmt::Display for MoveReport {
             write!(f, "unserved for {milliseconds} ms; ")?;
         }
         write!(f, "forwarded sessions resumed: {}; ", self.resumed_sessions)?;
+        if self.unconfirmed_sessions > 0 {
+            write!(
+                f,
+                "taken over, but without packets in both directions yet: {}; ",
+                self.unconfirmed_sessions
+            )?;
+        }
         if self.remaining_connections > 0 {
             write!(
                 f,
@@ -69,6 +87,9 @@ impl fmt::Display for MoveReport {
                 f.write_str(" (the nodes have no second chance: run `guideway check-host`)")?
             }
             None => {}
+        }
+        if self.reset_connections > 0 {
+            write!(f, "; clients that were sent a reset: {}", self.reset_connections)?;
         }
         match self.stale_neighbors.as_deref() {
             None => Ok(()),

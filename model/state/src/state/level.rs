@@ -237,6 +237,9 @@ impl Command {
             Command::ReleaseLeases { .. } | Command::Switchover { .. } => State::SINGLE_WRITER,
             Command::SetTimeBack { .. } => State::TIME_RECOVERY,
             Command::ReleaseOrphanedLeases { .. } | Command::ExpireSwitchover { .. } => State::WRITER_GROUPS,
+            Command::ReportMoves { reports, .. } if reports.iter().any(|(.., report)| report.has_survival_counts()) => {
+                State::SURVIVAL_COUNTS
+            }
             Command::ReportMoves { .. } => State::REPORTS,
             Command::PlaceAddresses { .. } => State::ADDRESS_PLACEMENT,
             Command::ReportAddresses { .. } => State::FLOATING_ADDRESSES,

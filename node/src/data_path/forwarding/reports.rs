@@ -1,7 +1,6 @@
 //! Feeds the forwarder's reports to passive health checks, the diagnosis and the desired pins.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use guideway_dataplane::ExternalReporter;
@@ -9,7 +8,6 @@ use guideway_forwarding::{Event, Failure, Observer, PinMove, Reason, Report};
 use guideway_model::diagnosis::{Basis, Cause, Counts, Subject};
 use guideway_model::node::Protocol;
 use guideway_model::plan::ListenerName;
-use guideway_model::resource::ForwardingMode;
 use tokio::sync::Notify;
 
 type FailureCounts = BTreeMap<(Arc<ListenerName>, Arc<str>), Counts>;
@@ -18,8 +16,6 @@ pub(super) struct Reports {
     reporter: ExternalReporter,
     /// By listener and route, for the forwarded routes of the plan.
     symptoms: Mutex<FailureCounts>,
-    /// The sessions taken over from other nodes, by the address of their listener.
-    resumed: Mutex<BTreeMap<IpAddr, u64>>,
     /// Wakes the pulls that wait while the forwarder is idle.
     pub(super) activity: Notify,
 }
@@ -29,7 +25,6 @@ impl Reports {
         Reports {
             reporter,
             symptoms: Mutex::default(),
-            resumed: Mutex::default(),
             activity: Notify::new(),
         }
     }
@@ -56,14 +51,6 @@ impl Reports {
                 .for_each(|(last, own)| *last = own.or(*last));
             sum.served += own.served;
         }
-    }
-
-    pub(super) fn take_resumed(&self, address: IpAddr) -> u64 {
-        self.resumed().remove(&address).unwrap_or(0)
-    }
-
-    fn resumed(&self) -> MutexGuard<'_, BTreeMap<IpAddr, u64>> {
-        self.resumed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn failure_counts(&self) -> MutexGuard<'_, FailureCounts> {
@@ -115,12 +102,6 @@ impl Observer for Reports {
             }
         }
         drop(symptoms);
-        // This node's own proxy has handed the others over.
-        let is_resumed =
-            |report: &&Report| report.event == Event::Resumed && report.row.id.forwarding() != ForwardingMode::Proxy;
-        for report in reports.iter().filter(is_resumed) {
-            *self.resumed().entry(report.local.ip()).or_default() += 1;
-        }
         reports.iter().for_each(|report| self.note_attempt(report));
     }
 }

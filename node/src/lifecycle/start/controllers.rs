@@ -96,6 +96,10 @@ fn start_traffic_controllers(
         traffic.floating.view(),
     ));
     servers.spawn(forwarding::replication::run(consensus.clone(), forwarding.clone()));
+    servers.spawn(forwarding::outlast_old_processes(
+        forwarding.clone(),
+        config.data_dir.clone(),
+    ));
     servers.spawn(cluster_limits::run(
         consensus.clone(),
         planes.data_plane.cluster_limits(),

@@ -17,8 +17,8 @@ use crate::controllers::own_sockets::OwnSockets;
 use crate::controllers::planner::{Loops, Planner, StartupReporter};
 use crate::controllers::{forwarding, key_rotation};
 use crate::data_path::DataPath;
-use crate::lifecycle::upgrade::FORWARDING_LABELS;
 use crate::lifecycle::upgrade::take_over::Predecessor;
+use crate::lifecycle::upgrade::{FORWARDING_LABELS, PROXIED_CONNECTIONS};
 use crate::lifecycle::{StartError, TakeOverError, Tasks};
 
 pub(super) struct Traffic {
@@ -82,6 +82,10 @@ pub(super) async fn start(
         predecessor.report_failure("it has sent no heartbeat, so its floating addresses may fail over");
     }
     activated?;
+    if let Some(section) = predecessor.sections.take(PROXIED_CONNECTIONS) {
+        let own = planes.data_path.forwarding().clone();
+        drop(tokio::task::spawn_blocking(move || own.forwarder.import_connections(&section.payload)).await);
+    }
     Ok(Traffic {
         floating,
         loops,

@@ -12,7 +12,10 @@ use guideway_dataplane::plane::handover::{ExportError, Frozen};
 
 use super::protocol::{FORMATS, Message, Offer};
 use super::successor::{Successor, SuccessorError};
-use super::{CONTROL_SOCKET, FLOATING_ADDRESSES, FORWARDING, FORWARDING_KEYS, FORWARDING_LABELS, PEER_SOCKET};
+use super::{
+    CONTROL_SOCKET, FLOATING_ADDRESSES, FORWARDING, FORWARDING_KEYS, FORWARDING_LABELS, PEER_SOCKET,
+    PROXIED_CONNECTIONS,
+};
 use crate::lifecycle::{Node, stop};
 use crate::system::sections::{Section, Sections};
 use crate::system::{notify, old_processes};
@@ -129,6 +132,10 @@ impl Node {
         let (payload, descriptors) = (self.forwarding.forwarder.export_labels(), Vec::new());
         if !payload.is_empty() {
             sections.insert(FORWARDING_LABELS, Section { payload, descriptors })?;
+        }
+        let (payload, descriptors) = (self.forwarding.forwarder.export_connections(), Vec::new());
+        if !payload.is_empty() {
+            sections.insert(PROXIED_CONNECTIONS, Section { payload, descriptors })?;
         }
         Ok(sections)
     }

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::tracked::{Kind, Tracked, state, tenths};
 use crate::abi::{self, Code, FIRST_PORT, FROM_CLIENT, FROM_ENDPOINT, Flow, Operation, flag, mode};
 use crate::engine::services::Service;
+use crate::engine::source_choice::SourceChoice;
 use crate::engine::{Engine, FlowTable, Inputs, Program, now, number};
 use crate::kernel::{DirtySlots, Slot};
 use crate::lifetime::{self, FlowSettings, SECOND, Situation, Verdict};
@@ -124,7 +125,7 @@ impl Engine {
         self.metrics.synchronized.set(synchronized as f64);
         (self.metrics.flows.iter().zip(sweep.counts)).for_each(|(gauge, count)| gauge.set(count));
         if let Some(census) = sweep.census.take() {
-            self.metrics.ports_used.set(census.fullest());
+            self.metrics.ports_used.set(census.fullest(&running.program.sources));
             running.forget_routes(inputs, census.endpoints, sweep.is_full);
         }
         false
@@ -132,13 +133,9 @@ impl Engine {
 }
 
 impl SlotUsage {
-    fn fullest(&self) -> f64 {
+    fn fullest(&self, choice: &SourceChoice) -> f64 {
         let shares = self.ports.iter().map(|((_, endpoint), used)| {
-            let sources = self
-                .sources
-                .iter()
-                .filter(|source| source.is_ipv4() == endpoint.is_ipv4());
-            f64::from(*used) / (sources.count() as f64 * f64::from(65_536 - FIRST_PORT))
+            f64::from(*used) / (choice.of(endpoint.ip()).len().max(1) as f64 * f64::from(65_536 - FIRST_PORT))
         });
         shares.chain(self.listener_shares.values().copied()).fold(0.0, f64::max)
     }
@@ -264,6 +261,7 @@ impl FlowTable {
         let tracked = Tracked::of(&mut self.tracked, slot);
         if flow.flags & (flag::CLOSED | flag::UNLINKED) == flag::CLOSED && tracked.is_settled(&flow) {
             // Most visits are of this kind, and need nothing from the plan.
+            self.takeovers.remove(slot);
             let end = lifetime::end_of_linger(&flow, tracked.reported_at().unwrap_or(flow.seen), self.is_crowded);
             return linger(tracked, slot, end, now, operations);
         }
@@ -275,6 +273,7 @@ impl FlowTable {
         if takes_over {
             self.take_over(inputs, (slot, cell), &mut flow, now);
         }
+        self.takeovers.observe(slot, &flow, before, now);
         let is_verified = is_live && verify_handshake(inputs, slot, &mut flow, now, operations);
         let service = self
             .handovers
@@ -335,6 +334,7 @@ impl FlowTable {
         if may_have_ended && (flow.has(flag::HALF_OPEN) || !inputs.has_answered_lately(flow.carrier, now)) {
             self.orphans.add(slot, flow, now, inputs.is_heard(flow.carrier));
         }
+        self.takeovers.add(slot, flow, now);
         (flow.carrier, flow.term) = (number(inputs.config.node), flow.term.saturating_add(1));
         cell.carrier.store(flow.carrier, Relaxed);
         cell.term.store(flow.term, Relaxed);
@@ -484,6 +484,7 @@ impl FlowTable {
         let Some(cell) = program.kernel.slots.get(slot) else {
             return;
         };
+        self.takeovers.remove(slot);
         let lingers = flow.is_tcp() && !flow.has(flag::HALF_OPEN | flag::UNLINKED);
         let has_ended = lifetime::ending(flow).is_some();
         // After Overload the connection goes on without its flow.

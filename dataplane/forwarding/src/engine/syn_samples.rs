@@ -1,0 +1,140 @@
+//! Finds the proxied TCP listeners whose clients the host's firewall drops, from the SYNs that the program samples (`bpf/proxied.h`).
+//!
+//! A firewall may be meant to admit only some clients. So a listener that has had clients is named only if one of those is dropped.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::{IpAddr, SocketAddr};
+
+use guideway_plan::node::BindAddress;
+
+use super::{Engine, Inputs, now};
+use crate::abi;
+use crate::lifetime::SECOND;
+
+/// So many samples in a row, over so long, must be unanswered.
+const MISSES: u32 = 3;
+const SPAN: i64 = 2 * SECOND;
+/// How long a listener is named after its last unanswered SYN.
+const MEMORY: i64 = 30 * SECOND;
+/// The clients of a listener that are remembered, and the listeners; further ones are not watched.
+const CLIENTS: usize = 8;
+const MAX_LISTENERS: usize = 16_384;
+
+#[derive(Default)]
+pub(super) struct SynSamples(BTreeMap<SocketAddr, Samples>);
+
+#[derive(Default)]
+struct Samples {
+    /// The latest clients that the host has answered.
+    answered: VecDeque<IpAddr>,
+    unanswered: Option<Unanswered>,
+}
+
+#[derive(Clone, Copy)]
+struct Unanswered {
+    count: u32,
+    first: i64,
+    last: i64,
+    /// The first of the clients that was answered before, or any if none ever was.
+    client: Option<IpAddr>,
+}
+
+impl Samples {
+    fn sampled(&mut self, client: IpAddr, now: i64) {
+        let before = self.unanswered.filter(|before| now < before.last + MEMORY);
+        let is_expected = self.answered.is_empty() || self.answered.contains(&client);
+        self.unanswered = Some(Unanswered {
+            count: before.map_or(1, |before| before.count.saturating_add(1)),
+            first: before.map_or(now, |before| before.first),
+            last: now,
+            client: (before.and_then(|before| before.client)).or(is_expected.then_some(client)),
+        });
+    }
+
+    fn answered(&mut self, client: IpAddr) {
+        self.unanswered = None;
+        self.answered.retain(|other| *other != client);
+        self.answered.push_front(client);
+        self.answered.truncate(CLIENTS);
+    }
+
+    /// A client that is dropped.
+    fn dropped(&self, now: i64) -> Option<IpAddr> {
+        let is_lasting =
+            |run: &Unanswered| run.count >= MISSES && run.last >= run.first + SPAN && now < run.last + MEMORY;
+        self.unanswered.filter(is_lasting)?.client
+    }
+}
+
+impl SynSamples {
+    pub(super) fn note(&mut self, inputs: &Inputs, event: &abi::Event) {
+        let (client, listener) = (event.tuple.source().ip(), event.tuple.destination());
+        let is_full = self.0.len() >= MAX_LISTENERS && !self.0.contains_key(&listener);
+        // The nodes probe each other's listeners.
+        if is_full || !inputs.listens_on(listener) || inputs.peer_addresses().contains(&client) {
+            return;
+        }
+        let samples = self.0.entry(listener).or_default();
+        match event.kind {
+            abi::event::SYN => samples.sampled(client, now()),
+            _ => samples.answered(client),
+        }
+    }
+}
+
+impl Inputs {
+    fn listens_on(&self, socket: SocketAddr) -> bool {
+        let bound = [BindAddress::Exactly(socket.ip()), BindAddress::NodeDefault].into_iter();
+        let mut ports = bound
+            .filter_map(|bound| self.services.as_ref()?.ports.get(&bound))
+            .flatten();
+        self.cluster.held.contains(&socket.ip()) && ports.any(|ports| ports.contains(&socket.port()))
+    }
+}
+
+impl Engine {
+    /// The listeners whose SYNs are not followed by another segment, each with one of those clients.
+    pub(crate) fn unanswered_listeners(&mut self) -> Vec<(SocketAddr, IpAddr)> {
+        let Some(running) = &mut self.running else {
+            return Vec::new();
+        };
+        let (all, now) = (&mut running.syn_samples.0, now());
+        all.retain(|listener, _| self.inputs.listens_on(*listener));
+        let dropped = all
+            .iter()
+            .filter_map(|(listener, samples)| Some((*listener, samples.dropped(now)?)));
+        dropped.collect()
+    }
+
+    /// Starts the count of a listener again, whose SYNs are unanswered for another reason.
+    pub(crate) fn clear_unanswered(&mut self, listener: SocketAddr) {
+        let samples = self
+            .running
+            .as_mut()
+            .and_then(|running| running.syn_samples.0.get_mut(&listener));
+        samples.into_iter().for_each(|samples| samples.unanswered = None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listener_is_named_if_it_answers_nobody_or_drops_a_known_client() {
+        let [known, stranger] = [1, 2].map(|last| IpAddr::from([192, 0, 2, last]));
+        let mut samples = Samples::default();
+        let run = |samples: &mut Samples, client, seconds: std::ops::Range<i64>| {
+            seconds
+                .clone()
+                .for_each(|second| samples.sampled(client, second * SECOND));
+            samples.dropped(seconds.end * SECOND)
+        };
+        assert_eq!(run(&mut samples, known, 0..2), None);
+        assert_eq!(run(&mut samples, known, 2..3), Some(known));
+        assert_eq!(samples.dropped(3 * SECOND + MEMORY), None);
+        samples.answered(known);
+        assert_eq!(run(&mut samples, stranger, 4..9), None);
+        assert_eq!(run(&mut samples, known, 9..10), Some(known));
+    }
+}

@@ -1,0 +1,47 @@
+//! The findings for listeners whose clients this node's firewall drops. Its peers' probes miss that if the firewall admits the nodes.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+
+use guideway_model::Plan;
+use guideway_model::diagnosis::{Cause, Finding, Subject};
+use guideway_model::node::Protocol;
+
+use super::finding;
+use crate::controllers::host_ports::names;
+use crate::controllers::port_probes::firewall_rule;
+
+/// `blocked` has a dropped client for each address and port. Before cluster level 10 the findings have the words of a peer's probe.
+pub(super) fn findings(
+    plan: &Plan,
+    blocked: &BTreeMap<SocketAddr, IpAddr>,
+    has_own_words: bool,
+) -> Vec<(Subject, Finding)> {
+    let mut found = Vec::new();
+    for (address, client) in blocked {
+        let listeners = plan.listeners.iter().filter(|listener| {
+            listener.socket.protocol == Protocol::Tcp
+                && listener
+                    .socket
+                    .address
+                    .resolve(None)
+                    .is_none_or(|bound| bound == address.ip())
+                && listener.ports().contains(&address.port())
+        });
+        let rule = firewall_rule(Protocol::Tcp, address.port());
+        let seen = 1 + u64::from(has_own_words);
+        let finding = Finding {
+            seen,
+            of: seen,
+            ..finding(
+                Cause::PortBlocked,
+                format!("{address} does not answer the client {client}; {rule}"),
+            )
+        };
+        found.extend(listeners.flat_map(|listener| names(listener)).map(|name| {
+            let (listener, route) = (name.clone(), String::new());
+            (Subject { listener, route }, finding.clone())
+        }));
+    }
+    found
+}
