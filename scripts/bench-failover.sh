@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Measures floating addresses beside keepalived. Needs root, and the packages keepalived, bird2, frr, nftables and curl.
-# ONLY names groups of rows (power process links endpoints moves many keepalived bird frr saturated); see docs/reference/benchmarks.md.
+# ONLY names groups of rows (power process links endpoints moves many silent keepalived bird frr saturated); see docs/reference/benchmarks.md.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

@@ -151,8 +151,9 @@ impl Api {
             } else {
                 format!("&continue={next}")
             };
+            let separator = if path.contains('?') { '&' } else { '?' };
             let response = self
-                .get(&format!("{path}?limit={page}{query}"))
+                .get(&format!("{path}{separator}limit={page}{query}"))
                 .map_err(|error| error.to_string())?;
             if response.status != 200 {
                 return Err(format!("{}: {}", response.status, response.text()));

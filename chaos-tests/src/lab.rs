@@ -12,12 +12,15 @@ pub mod guest_node;
 mod host;
 pub mod load;
 pub mod measure;
+pub mod networks;
+mod power_cut;
 pub mod profile;
 mod reports;
 mod restore;
 pub mod route;
 pub mod routed;
 pub mod service;
+mod silent_clients;
 pub mod site;
 mod stopwatch;
 pub mod transparency;
@@ -183,6 +186,7 @@ impl Lab {
                     .ip(number, &format!("addr add {}/64 dev eth1 nodad", lab.second_v6(number)));
             }
         }
+        lab.add_back_ends();
         if let Setup::Sandboxed(capabilities) = setup {
             // The build directory may be closed to other users.
             let (folder, copy) = (lab.boxes.folder(OUTSIDE), lab.boxes.folder(OUTSIDE).join("guideway"));
@@ -387,27 +391,6 @@ impl Lab {
         if signal == Signal::KILL {
             self.last_kill = Some(std::time::SystemTime::now());
         }
-    }
-
-    /// Takes both links down and kills the process, so that the node says nothing more.
-    pub fn cut_power(&mut self, node: u8) {
-        if let Some(guest) = self.guest.take_if(|_| node == guest_node::GUEST) {
-            return guest.cut_power();
-        }
-        self.signal(node, Signal::STOP);
-        self.boxes
-            .on_switch(&format!("ip link set port{node} down; ip link set second{node} down"));
-        self.end(node, Signal::KILL);
-        self.boxes.ip(node, "addr flush dynamic");
-    }
-
-    /// Ends [`Lab::cut_power`], without waiting for the node.
-    pub fn power_on(&mut self, node: u8) {
-        self.clear_tc(node);
-        self.boxes
-            .on_switch(&format!("ip link set port{node} up; ip link set second{node} up"));
-        self.wait_for_network(node);
-        self.run(node);
     }
 
     /// Drops every frame that a node sends (`ingress`) or would receive (`egress`) at a switch port, while the link stays up.

@@ -22,6 +22,8 @@ pub const TSIG_KEY: &str = "VFNJRyBrZXkgb2YgdGhlIHRlc3RzJyBuYW1lIHNlcnZlcg==";
 enum Mode {
     Plain,
     LogsQueries,
+    /// It binds every IPv4 address, also those that appear later.
+    Everywhere(u16),
     AcceptsUpdates,
 }
 
@@ -55,6 +57,11 @@ impl Named {
         Named::start_with(label, address, Mode::LogsQueries)
     }
 
+    /// [`Named::start_on`] with a port, on which it also listens at every other IPv4 address, as BIND does by default.
+    pub fn start_everywhere(label: &str, address: Ipv4Addr, port: u16) -> Named {
+        Named::start_with(label, address, Mode::Everywhere(port))
+    }
+
     /// Starts a server whose zone changes only by signed dynamic updates.
     pub fn accepting_updates() -> Named {
         Named::start_with("dynamic", Ipv4Addr::LOCALHOST, Mode::AcceptsUpdates)
@@ -73,7 +80,10 @@ impl Named {
     }
 
     fn start_with(label: &str, address: Ipv4Addr, mode: Mode) -> Named {
-        let address = SocketAddr::from((address, free_port(address)));
+        let address = match mode {
+            Mode::Everywhere(port) => SocketAddr::from((address, port)),
+            _ => SocketAddr::from((address, free_port(address))),
+        };
         let folder = tempfile::Builder::new()
             .prefix("guideway-named-")
             .tempdir()
@@ -189,11 +199,15 @@ fn free_port(address: Ipv4Addr) -> u16 {
 
 fn write_configuration(folder: &Path, address: SocketAddr, mode: Mode) {
     let path = folder.display();
-    let (address, port) = (address.ip(), address.port());
+    let port = address.port();
+    let address = match mode {
+        Mode::Everywhere(_) => "any".to_owned(),
+        _ => address.ip().to_string(),
+    };
     let logs_queries = mode == Mode::LogsQueries;
     let updaters = match mode {
         Mode::AcceptsUpdates => format!("key {TSIG_KEY_NAME}"),
-        Mode::Plain | Mode::LogsQueries => "none".to_owned(),
+        Mode::Plain | Mode::LogsQueries | Mode::Everywhere(_) => "none".to_owned(),
     };
     let configuration = format!(
         "options {{

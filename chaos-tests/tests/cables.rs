@@ -154,6 +154,9 @@ pub(crate) fn nat_connection_survives_the_loss_of_either_cable(site: &mut Site) 
 pub(crate) fn nat_replies_follow_the_routing_table(site: &mut Site) {
     let route = Route::served(site, "TCP", Mode::Nat);
     let client = IpAddr::from([198, 51, 100, 7]);
+    NODES
+        .iter()
+        .for_each(|node| drop(site.lab.must(*node, "ip route del default")));
     // The outside box is the client's router, and does not answer ARP for the client.
     site.lab.must(
         OUTSIDE,

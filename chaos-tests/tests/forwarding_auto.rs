@@ -84,6 +84,10 @@ pub(crate) fn auto_falls_back_to_the_proxy_and_says_why(site: &mut Site) {
     [&tcp, &udp]
         .iter()
         .for_each(|route| wait_for_mode(site, route, Mode::Nat, ""));
+    site.wait_for_status(
+        "yes (NAT), but 1 open connection is proxied, and would not survive",
+        true,
+    );
     proxied.assert_echoes(64);
     flow.assert_kept(64);
     let mut forwarded = tcp.try_connect(IPV4).expect("a connection");

@@ -117,8 +117,12 @@ fn settings_that_need_the_proxy(site: &Site) {
 
 fn unreachable_endpoint(site: &Site) {
     let mut route = Route::new(site, "TCP", Mode::Nat);
-    // The nodes have no default route.
     let unreachable = IpAddr::from([198, 51, 100, 1]);
+    for node in NODES {
+        site.lab
+            .boxes()
+            .ip(node, &format!("route replace unreachable {unreachable}"));
+    }
     route.endpoints.push((unreachable, 1));
     route.serve(site);
     assert_diagnosed(site, &route, "EndpointNotForwardable", &unreachable.to_string());

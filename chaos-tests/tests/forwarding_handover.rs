@@ -37,7 +37,7 @@ fn nat_routes(site: &Site, node: u8) -> [Route; 2] {
 fn routes_with(site: &Site, node: u8, change: fn(&mut Route)) -> [Route; 2] {
     let mut routes = Preamble::HANDED_OVER.map(|preamble| Route::with_preamble(site, preamble).with_servers(site));
     routes.iter_mut().for_each(change);
-    routes.iter().for_each(|route| route.apply(site));
+    routes.iter().for_each(|route| route.start(site));
     site.wait_for_members();
     site.gather_on(node);
     routes.iter().for_each(|route| route.serve(site));

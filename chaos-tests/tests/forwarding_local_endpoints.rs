@@ -45,7 +45,7 @@ fn serve(site: &Site) -> [Route; 3] {
     bound.servers.insert(1, server);
     bound.set_weights(site, &[(1, 1)]);
     let routes = [tcp, udp, bound];
-    routes.iter().for_each(|route| route.apply(site));
+    routes.iter().for_each(|route| route.start(site));
     site.wait_for_members();
     routes.iter().for_each(|route| route.serve(site));
     routes

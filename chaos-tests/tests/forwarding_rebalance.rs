@@ -93,7 +93,7 @@ pub(crate) fn proxied_tls_connections_spread(site: &mut Site) {
 /// Connects clients of both families to the first box, and then adds the other boxes. A label has the family and the box.
 fn skew(site: &Site, route: &mut Route) -> Reconnecting {
     route.set_weights(site, &[(ENDPOINTS[0], 1)]);
-    route.apply(site);
+    route.start(site);
     site.wait_for_members();
     route.serve(site);
     let (preamble, targets, sources) = (

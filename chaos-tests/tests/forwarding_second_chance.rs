@@ -29,23 +29,25 @@ use rustls_pki_types::{CertificateDer, ServerName};
 const SECOND_CHANCES: &str = "guideway_forwarding_second_chances_total";
 
 /// A plain and a TLS-terminating route.
-struct Routes {
-    plain: Route,
+pub(crate) struct Routes {
+    pub(crate) plain: Route,
     tls: Route,
     client: Arc<ClientConfig>,
 }
 
 /// Proxied connections on both, in both families. Dropping them ends them.
-struct Connections {
-    plain: Vec<Connection>,
-    tls: Vec<StreamOwned<ClientConnection, TcpStream>>,
+pub(crate) struct Connections {
+    pub(crate) plain: Vec<Connection>,
+    pub(crate) tls: Vec<(StreamOwned<ClientConnection, TcpStream>, Greeting)>,
 }
 
 impl Routes {
-    fn serve(site: &Site) -> Routes {
+    pub(crate) fn serve(site: &Site) -> Routes {
         let certificate = Certificate::make(&site.lab.boxes().folder(OUTSIDE), TLS_NAME);
         site.lab.api(1).apply(&certificate.secret(TLS_NAME));
-        let tls = Route::new(site, "TLS", Mode::Proxy);
+        let [mut plain, tls] = ["TCP", "TLS"].map(|protocol| Route::new(site, protocol, Mode::Proxy));
+        plain.inherits_mode = false;
+        plain.serve(site);
         tls.apply(site);
         site.wait_for_members();
         site.lab.api(1).wait_condition(&tls.gateway(), "Programmed", "True");
@@ -58,13 +60,13 @@ impl Routes {
             .with_root_certificates(roots)
             .with_no_client_auth();
         Routes {
-            plain: Route::served(site, "TCP", Mode::Proxy),
+            plain,
             tls,
             client: Arc::new(client),
         }
     }
 
-    fn open(&self, site: &Site) -> Connections {
+    pub(crate) fn open(&self, site: &Site) -> Connections {
         let families = || FAMILIES.into_iter().cycle().take(30);
         let tls = families().map(|family| {
             let from = SocketAddr::new(site.host(OUTSIDE)[family], 0);
@@ -72,8 +74,8 @@ impl Routes {
             let server = ServerName::try_from(TLS_NAME).expect("a DNS name");
             let session = ClientConnection::new(Arc::clone(&self.client), server).expect("a TLS session");
             let mut stream = StreamOwned::new(session, socket);
-            Greeting::read(&mut stream).expect("a greeting through TLS");
-            stream
+            let greeting = Greeting::read(&mut stream).expect("a greeting through TLS");
+            (stream, greeting)
         });
         Connections {
             plain: families().map(|family| self.plain.connect(family)).collect(),
@@ -88,7 +90,7 @@ impl Connections {
             clients::echo(&mut connection.stream, 1, bytes)
                 .unwrap_or_else(|error| panic!("{when}: {connection:?}: {error}"));
         }
-        for stream in &mut self.tls {
+        for (stream, _) in &mut self.tls {
             clients::echo(stream, 1, bytes).unwrap_or_else(|error| panic!("{when}: TLS on {:?}: {error}", stream.sock));
         }
     }

@@ -48,7 +48,7 @@ impl Scene<'_> {
         for route in routes.iter_mut().filter(|route| route.protocol == "UDP") {
             route.policy = json!({"udp": {"idleTimeout": "10m"}});
         }
-        routes.iter().for_each(|route| route.apply(site));
+        routes.iter().for_each(|route| route.start(site));
         site.wait_for_members();
         site.gather_on(1);
         routes.iter().for_each(|route| route.serve(site));

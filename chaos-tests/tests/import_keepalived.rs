@@ -26,7 +26,7 @@ pub(crate) fn cut_over_from_haproxy_with_keepalived(lab: &mut Lab) {
     let mut session = service::connect(lab, address);
 
     let import = format!(
-        "guideway import haproxy {folder}/haproxy.cfg --keepalived {folder}/keepalived.conf >{folder}/out.yaml"
+        "guideway import haproxy {folder}/haproxy.cfg --keepalived {folder}/keepalived.conf --forwarding Auto >{folder}/out.yaml"
     );
     lab.must(1, &import);
     lab.guideway(1, &format!("apply -f {folder}/out.yaml"))
@@ -37,10 +37,17 @@ pub(crate) fn cut_over_from_haproxy_with_keepalived(lab: &mut Lab) {
     });
     session.echo("still HAProxy").expect("the old pair serves");
 
-    keepalived.end(Signal::TERM);
+    let mut sessions = std::thread::scope(|scope| {
+        keepalived.end(Signal::TERM);
+        let clients = [(); 10].map(|()| scope.spawn(|| service::connect(lab, address)));
+        clients.map(|client| client.join().expect("a connection"))
+    });
     lab.settled(address);
     assert!(!lab.boxes().has_address(OUTSIDE, address));
-    service::connect(lab, address);
+    lab.move_to(address, 3);
+    lab.cut_power(3);
+    (sessions.iter_mut()).for_each(|session| session.echo("after the power cut").expect("it has survived"));
+    lab.power_on(3);
 
     assert_wildcard_binds_share_an_address(lab, &servers);
 }
@@ -52,10 +59,11 @@ fn assert_wildcard_binds_share_an_address(lab: &Lab, servers: &Servers) {
     let sections = ports.map(|port| format!("listen p{port}\n bind *:{port}\n server a {}\n", servers.tcp.address()));
     std::fs::write(&file, sections.concat()).expect("a file");
     let file = file.display();
-    lab.must(
+    let notes = lab.must(
         1,
-        &format!("guideway import haproxy {file} --address {address} --pool extra >{file}.yaml"),
+        &format!("guideway import haproxy {file} --address {address} --pool extra 2>&1 >{file}.yaml"),
     );
+    assert!(notes.contains("with --forwarding Auto they survive"), "{notes}");
     lab.guideway(1, &format!("apply -f {file}.yaml"))
         .expect("valid manifests");
     for port in ports {
@@ -63,4 +71,16 @@ fn assert_wildcard_binds_share_an_address(lab: &Lab, servers: &Servers) {
             Session::open((address, port).into(), lab.v4(OUTSIDE)).map_err(|error| error.to_string())
         });
     }
+    let wait_for_survivors = |count: &str| {
+        wait::until(&format!("{count} routes survive"), || {
+            let status = lab.guideway(1, "status")?;
+            status
+                .contains(&format!("survive the loss of a node: {count}."))
+                .then_some(())
+                .ok_or(status)
+        });
+    };
+    wait_for_survivors("1 of 3");
+    lab.guideway(1, "pool set extra --forwarding Auto").expect("a change");
+    wait_for_survivors("3 of 3");
 }

@@ -148,7 +148,7 @@ impl Run {
                 if protocol == "TCP" && config.seed % 2 == 1 {
                     route.policy = json!({"healthCheck": {"active": {"type": "TCP"}}});
                 }
-                route.apply(&site);
+                route.start(&site);
                 routes.push(route);
             }
         }

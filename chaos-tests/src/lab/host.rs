@@ -75,6 +75,7 @@ impl Lab {
             );
             self.restart_networkd(node);
         }
+        self.add_default_route(node);
         if self.has(Feature::Docker) {
             self.must(node, DOCKER);
         }
@@ -101,11 +102,12 @@ impl Lab {
 
     /// Removes the tc filters and TCX programs, which outlive a process but not a power cut.
     pub(super) fn clear_tc(&self, node: u8) {
+        let nics = self.nics();
         self.must(
             node,
-            "for device in lo eth0 eth1; do tc qdisc del dev $device clsact 2>/dev/null || true; done",
+            &format!("for device in lo {nics}; do tc qdisc del dev $device clsact 2>/dev/null || true; done"),
         );
-        self.tcx(node, "clear eth0 eth1");
+        self.tcx(node, &format!("clear {nics}"));
         self.attach_foreign_tcx(node);
     }
 

@@ -14,13 +14,14 @@ use crate::process::Process;
 use crate::{manifest, samples, wait};
 
 /// The groups of rows; each has a lab of its own.
-pub const GROUPS: [&str; 10] = [
+pub const GROUPS: [&str; 11] = [
     "power",
     "process",
     "links",
     "endpoints",
     "moves",
     "many",
+    "silent",
     "keepalived",
     "bird",
     "frr",
@@ -31,6 +32,9 @@ pub const GROUPS: [&str; 10] = [
 pub fn run(group: &str, runs: u32, minutes: u32) {
     if group == "endpoints" {
         return super::endpoint_link::run(runs);
+    }
+    if group == "silent" {
+        return super::silent_clients::run(runs);
     }
     let mut lab = Lab::start(if group == "saturated" {
         &Setup::Hardware
@@ -77,7 +81,7 @@ fn power(lab: &mut Lab, [v4, v6]: [IpAddr; 2], runs: u32) {
             };
             lab.move_to(address, victim);
             shift_phase(run);
-            let time = outage(lab, &[address], |lab| lab.cut_power(victim));
+            let time = outage(lab, &[address], |lab| lab.cut_power_unchecked(victim));
             lab.power_on(victim);
             time
         });
@@ -175,7 +179,7 @@ fn many(lab: &mut Lab, servers: &Servers, runs: u32) {
             drains.iter().for_each(|drain| lab.api(1).delete(drain));
             lab.settled(addresses[count - 1]);
             shift_phase(run);
-            let time = outage(lab, &addresses, |lab| lab.cut_power(1));
+            let time = outage(lab, &addresses, |lab| lab.cut_power_unchecked(1));
             lab.power_on(1);
             time
         });

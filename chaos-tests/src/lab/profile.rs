@@ -23,13 +23,15 @@ pub enum Feature {
     TwoNics,
     /// Endpoints are a millisecond away. Over veth they answer before the next packet is sent, which hides races.
     Distance,
+    /// The nodes' default route is on the second network, and they have two isolated [back-end networks](super::networks).
+    ManyNics,
     /// The last node is a witness: 40 ms away, and not on the data network.
     Witness,
 }
 
 impl Feature {
     /// Every feature of the hosts and their cables.
-    pub const ALL: [Feature; 7] = [
+    pub const ALL: [Feature; 8] = [
         Feature::Firewalld,
         Feature::Networkd,
         Feature::Docker,
@@ -37,6 +39,7 @@ impl Feature {
         Feature::Tcx,
         Feature::TwoNics,
         Feature::Distance,
+        Feature::ManyNics,
     ];
 
     fn name(self) -> &'static str {
@@ -48,6 +51,7 @@ impl Feature {
             Feature::Tcx => "tcx",
             Feature::TwoNics => "two-nics",
             Feature::Distance => "distance",
+            Feature::ManyNics => "many-nics",
             Feature::Witness => "witness",
         }
     }
@@ -58,9 +62,9 @@ impl Feature {
 pub struct Profile(BTreeSet<Feature>);
 
 impl Default for Profile {
-    /// The features that need no daemon and leave the topology alone.
+    /// The features that need no daemon, and leave the endpoints on the data network.
     fn default() -> Profile {
-        Profile::of([Feature::Docker, Feature::Vpn, Feature::Tcx])
+        Profile::of([Feature::Docker, Feature::Vpn, Feature::Tcx, Feature::ManyNics])
     }
 }
 

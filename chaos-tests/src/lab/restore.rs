@@ -93,10 +93,10 @@ impl Lab {
     }
 
     fn restore_hosts(&self, tables: &[BTreeSet<String>]) {
-        let links = NODES.map(|node| format!("ip link set port{node} up; ip link set second{node} up"));
+        let links = NODES.map(|node| self.set_ports(node, "up"));
         (self.boxes).on_switch(&format!(
             "nft 'add table netdev faults; delete table netdev faults'; {}",
-            links.join("; ")
+            links.concat()
         ));
         for (number, kept) in (1..).zip(tables) {
             let added = self.tables(number);

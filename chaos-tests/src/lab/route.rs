@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::{Value, json};
 
@@ -98,6 +99,7 @@ pub struct Route {
     pub preserves_client_address: bool,
     addresses: [IpAddr; 2],
     clients: [IpAddr; 2],
+    is_applied: AtomicBool,
 }
 
 impl Route {
@@ -150,6 +152,7 @@ impl Route {
             preserves_client_address: false,
             addresses: site.addresses,
             clients: site.host(OUTSIDE),
+            is_applied: AtomicBool::new(false),
         }
     }
 
@@ -221,6 +224,7 @@ impl Route {
 
     /// Applies its objects.
     pub fn apply(&self, site: &Site) {
+        self.is_applied.store(true, Ordering::Relaxed);
         site.lab.api(1).apply_together(&self.objects());
     }
 
@@ -231,9 +235,34 @@ impl Route {
             .apply(&manifest::client_traffic_policy(&self.name, &self.name, fields));
     }
 
-    /// Applies its objects, and waits until new sessions have its mode.
+    /// Returns the first connections of clients that have tried since before `start`, so many in each family. All must have its mode.
+    pub fn connect_during(&self, count: usize, start: impl FnOnce()) -> Vec<Connection> {
+        let connect = |family| {
+            let what = format!("the first connection to {}", self.name);
+            wait::until(&what, || self.try_connect(family).map_err(|error| error.to_string()))
+        };
+        let connections: Vec<Connection> = std::thread::scope(|scope| {
+            let families = FAMILIES.into_iter().cycle().take(count * FAMILIES.len());
+            let clients = Vec::from_iter(families.map(|family| scope.spawn(move || connect(family))));
+            start();
+            clients
+                .into_iter()
+                .map(|client| client.join().expect("a connection"))
+                .collect()
+        });
+        (connections.iter()).for_each(|connection| self.assert_mode(connection.client, connection.greeting));
+        connections
+    }
+
+    /// Applies its objects. The clients of a new TCP route connect before it exists.
+    pub fn start(&self, site: &Site) {
+        let is_new = self.protocol != "UDP" && !self.is_applied.load(Ordering::Relaxed);
+        self.connect_during(is_new.into(), || self.apply(site));
+    }
+
+    /// [`Route::start`], and waits until new sessions have its mode.
     pub fn serve(&self, site: &Site) {
-        self.apply(site);
+        self.start(site);
         site.lab.api(1).wait_condition(&self.gateway(), "Programmed", "True");
         for family in FAMILIES {
             self.wait_for_all(family, self.mode.name(), |greeting| {

@@ -296,7 +296,7 @@ impl Site {
 
     /// Cuts the power of [`VICTIM`], and waits until the others take the traffic.
     pub fn lose_victim(&mut self) {
-        self.lab.cut_power_with_forecast(VICTIM);
+        self.lab.cut_power(VICTIM);
         self.wait_for_takeover(&self.lab.running());
     }
 

@@ -1,5 +1,5 @@
 //! The truth oracle: the API's sessions match what the workload's clients saw. It runs after every step of a lab scenario, and at the end
-//! of a chaos run.
+//! of a chaos run. [`Lab::cut_power`] has its part about lost connections.
 //!
 //! A connection is *complete* if its client got data, read the FIN, had no error and has closed its socket.
 
@@ -15,7 +15,7 @@ use crate::api::Api;
 use crate::wait;
 use crate::workload::record::{self, Record, Side, Transport};
 
-const OWN: &str = "/apis/guideway.dev/v1alpha1";
+pub(super) const OWN: &str = "/apis/guideway.dev/v1alpha1";
 
 /// A route that has failed every client for this long must not be healthy.
 const OUTAGE: Duration = Duration::from_secs(15);
@@ -26,6 +26,9 @@ const CLOCK_LAG: Duration = Duration::from_secs(1);
 /// Durations that end at the next sweep of the flow table are too long by twice this, at the median.
 const MEDIAN_EXCESS: Duration = Duration::from_millis(50);
 const MIN_SAMPLES: usize = 20;
+
+/// The reasons for which an operator has a session reset, although it has survived its node.
+const INTENDED: [&str; 5] = ["rebalanced", "drained", "killed", "banned", "endpoint_down"];
 
 /// The TCP clients by their address; `None` for an address that several have used.
 pub type Clients = BTreeMap<SocketAddr, Option<Record>>;
@@ -229,15 +232,6 @@ fn wrong_sessions(api: &Api, since: SystemTime, last_kill: Option<SystemTime>) -
 }
 
 impl Lab {
-    /// Cuts a node's power, and keeps the `SURVIVES` of its sessions for [`Lab::assert_truth`].
-    pub fn cut_power_with_forecast(&mut self, node: u8) {
-        let mut sessions = wait::until("the sessions", || self.api(node).list(&format!("{OWN}/sessions"), 1000));
-        sessions.retain(|session| session["spec"]["node"] == super::name(node));
-        self.cut_power(node);
-        let cut = SystemTime::now();
-        self.forecast = Some(Forecast { sessions, cut });
-    }
-
     /// Panics if the reports of the connections since a time are wrong.
     pub fn assert_truth(&self, since: SystemTime) {
         let Some(node) = self.running().first().copied() else {
@@ -247,7 +241,21 @@ impl Lab {
         let check = if has_quorum { violations } else { wrong_sessions };
         let mut wrong = check(&self.api(node), since, self.last_kill);
         if let Some(forecast) = self.forecast.as_ref().filter(|forecast| forecast.cut >= since) {
-            wrong.extend(mispredicted(&clients(since), forecast));
+            let (mut clients, api) = (clients(since), self.api(node));
+            if !mispredicted(&clients, forecast).is_empty() {
+                let closed = wait::until("the closed sessions", || {
+                    api.list(&format!("{OWN}/closedsessions"), 1000)
+                });
+                let intended = closed.iter().filter(|session| {
+                    INTENDED
+                        .iter()
+                        .any(|reason| session["status"]["closeReason"] == *reason)
+                });
+                for client in intended.filter_map(|session| session["spec"]["client"].as_str()?.parse().ok()) {
+                    clients.remove(&client);
+                }
+            }
+            wrong.extend(mispredicted(&clients, forecast));
         }
         assert!(
             wrong.is_empty(),

@@ -130,7 +130,7 @@ impl MixedCluster {
         let (pid, binary) = (self.pids[&node], self.binary(node));
         // The lab knows only the process that it started.
         process::signal(pid, Signal::STOP);
-        self.site.lab.cut_power(node);
+        self.site.lab.cut_power_unchecked(node);
         if process::is_running(pid) {
             process::signal(pid, Signal::KILL);
         }

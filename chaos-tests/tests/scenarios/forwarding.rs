@@ -14,7 +14,8 @@ use crate::{
     forwarding_bans, forwarding_cluster_limits, forwarding_combined, forwarding_diagnosis, forwarding_floods,
     forwarding_handover, forwarding_local_endpoints, forwarding_packets, forwarding_parity, forwarding_policies,
     forwarding_quic, forwarding_rebalance, forwarding_second_chance, forwarding_sessions, forwarding_survival,
-    host_problems, in_place_upgrade_floating, packet_trace, shared_host, transparency, truth, udp_guides, wrong_edits,
+    host_problems, in_place_upgrade_floating, lost_connections, packet_trace, real_networks, shared_host, transparency,
+    truth, udp_guides, wrong_edits,
 };
 
 #[test]
@@ -90,6 +91,25 @@ fn transparency() {
         .run(transparency::endpoints::udp_flows_with_the_client_address_leave_a_stopped_server)
         .run(transparency::on_nodes::pool_interface_needs_no_address)
         .finish();
+}
+
+#[test]
+fn real_networks() {
+    Scenario::on(Site::start_auto(
+        Topology::Layer2,
+        &Setup::unit(),
+        &Site::layout().patient(),
+    ))
+    .run(real_networks::neighboring_addresses_stay_on_one_node)
+    .run(real_networks::jumbo_frames_pass_nodes_with_a_smaller_mtu)
+    .alone(real_networks::late_request_reaches_a_server_that_defers_accept)
+    .run(real_networks::bind_on_the_nodes_is_balanced_by_udp_and_tcp)
+    .run(real_networks::firewall_that_admits_only_the_nodes_is_named)
+    .run(real_networks::host_that_takes_the_address_later_is_named)
+    .run(lost_connections::first_connections_after_a_restart_of_all_nodes_survive)
+    .run(lost_connections::clients_of_a_frozen_node_are_not_reset_before_it_dies)
+    .run(real_networks::each_back_end_network_gets_its_own_sources)
+    .finish();
 }
 
 #[test]

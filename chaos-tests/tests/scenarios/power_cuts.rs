@@ -8,7 +8,7 @@ use guideway_chaos_tests::scenario::Scenario;
 
 use crate::{
     client_address, forwarding_auto, forwarding_handover, forwarding_local_endpoints, forwarding_second_chance,
-    forwarding_survival, truth,
+    forwarding_survival, lost_connections, truth,
 };
 
 #[test]
@@ -38,7 +38,13 @@ fn ecmp_with_a_source_pool() {
     }
     scenario
         .run(forwarding_survival::no_connection_is_lost_in_power_cuts)
-        .around(Site::lose_victim, &[&client_address::endpoints_see_clients_with_ecmp])
+        .around(
+            Site::lose_victim,
+            &[
+                &client_address::endpoints_see_clients_with_ecmp,
+                &lost_connections::silent_clients_of_a_lost_node_are_reset,
+            ],
+        )
         .finish();
 }
 
@@ -65,12 +71,14 @@ fn layer_2_with_one_address() {
     let scenario = Scenario::on(auto(Topology::Layer2)).around(
         Site::lose_victim,
         &[
+            &lost_connections::first_connections_of_a_service_survive,
             &client_address::endpoints_see_clients_with_layer_2,
             &forwarding_local_endpoints::connections_survive_moves_and_a_power_cut,
             &client_address::real_servers_see_clients,
             &forwarding_handover::a_preserved_client_address_is_handed_over,
             &forwarding_handover::applications_survive_a_power_cut,
             &forwarding_auto::one_address_survives_an_upgrade_and_a_power_cut,
+            &lost_connections::silent_clients_of_a_lost_node_are_reset,
         ],
     );
     soak(scenario).finish();
@@ -81,6 +89,7 @@ fn ecmp_with_one_address() {
     let scenario = Scenario::on(auto(Topology::Ecmp)).around(
         Site::lose_victim,
         &[
+            &lost_connections::first_connections_of_a_service_survive,
             &forwarding_local_endpoints::connections_survive_moves_and_a_power_cut,
             &forwarding_handover::applications_survive_a_power_cut,
             &forwarding_auto::one_address_survives_an_upgrade_and_a_power_cut,

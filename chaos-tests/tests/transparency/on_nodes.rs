@@ -154,11 +154,18 @@ pub(crate) fn pool_interface_needs_no_address(site: &mut Site) {
                 .ok_or(String::new())
         })
     };
-    let mut connections = [(); 10].map(|()| wait::until("a forwarded connection", forwarded));
-    for node in [2, 3, 1] {
-        site.lab.move_to(address, node);
-        connections
-            .iter_mut()
-            .for_each(|connection| connection.assert_echoes(BULK.bytes));
+    let mut connections = Vec::from([(); 10].map(|()| wait::until("a forwarded connection", forwarded)));
+    // Linux deletes the IPv4 routes of an interface with its last address.
+    for has_own_route in [false, true] {
+        for node in NODES.into_iter().filter(|_| has_own_route) {
+            site.lab.boxes().ip(node, "route replace 172.31.0.0/24 dev eth3");
+        }
+        for node in [2, 3, 1] {
+            site.lab.move_to(address, node);
+            connections.push(forwarded().expect("a forwarded connection"));
+            connections
+                .iter_mut()
+                .for_each(|connection| connection.assert_echoes(BULK.bytes));
+        }
     }
 }

@@ -1,21 +1,29 @@
 //! The reports of a planned move and of a power cut.
 
-use std::io::Read;
+use std::io::{Read, Write};
+use std::net::Shutdown;
 
 use guideway_chaos_tests::lab::route::{Mode, Route};
 use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site, VICTIM};
 use guideway_chaos_tests::lab::{self, OUTSIDE};
 use guideway_chaos_tests::wait;
 use guideway_chaos_tests::workload::clients::Connection;
+use guideway_chaos_tests::workload::servers::SMALL;
 use serde_json::{Value, json};
 
 use super::{OWN, forwarded_and_proxied, stats};
 
-/// Five forwarded connections and two proxied ones through a node, which its peers have had the time to count.
+const BUSY: usize = 2;
+
+/// Five forwarded connections and two proxied ones through a node, which its peers have had the time to count. The server sends on the first
+/// two, and the others are idle.
 fn connections(site: &Site, node: u8) -> ([Route; 2], [Connection; 7]) {
     let routes = forwarded_and_proxied(site);
     site.gather_on(node);
-    let connections = [0, 0, 0, 0, 0, 1, 1].map(|route| routes[route].connect(IPV4));
+    let mut connections = [0, 0, 0, 0, 0, 1, 1].map(|route| routes[route].connect(IPV4));
+    for connection in &mut connections[..BUSY] {
+        connection.stream.write_all(&[SMALL.command]).expect("room");
+    }
     wait::until("the last connection is older than several counts", || {
         let session = routes[1].session(site, connections[6].client);
         (session["status"]["ageSeconds"].as_u64() >= Some(4))
@@ -46,7 +54,8 @@ pub(crate) fn planned_move_names_a_stale_neighbor(site: &mut Site) {
     site.lab.must(stale, &format!("ip neigh del {address} dev eth0"));
     let expected = [
         "unserved for 0 ms",
-        "forwarded sessions resumed: 5\n",
+        "forwarded sessions resumed: 2\n",
+        "without packets in both directions yet: 3\n",
         "continue on the previous owner: 2\n",
         "proxied connections lost: 0\n",
         &format!("still sending to the previous owner: {}", mac(stale)),
@@ -56,7 +65,7 @@ pub(crate) fn planned_move_names_a_stale_neighbor(site: &mut Site) {
         [OUTSIDE, 2, 3].iter().all(|number| !printed.contains(&mac(*number))),
         "{printed}"
     );
-    connections
+    connections[BUSY..]
         .iter_mut()
         .for_each(|connection| connection.assert_echoes(100));
     drop(routes);
@@ -118,12 +127,12 @@ pub(crate) fn power_cut_is_reported_and_leaves_no_session_behind(site: &mut Site
             .ok_or_else(|| status.to_string())
     });
     assert_eq!(
-        (&report["lostConnections"], &report["lossReason"]),
-        (&json!(2), &json!("NodeLost")),
+        json!(["lostConnections", "resetConnections", "lossReason", "resumedSessions"].map(|field| &report[field])),
+        json!([2, 2, "NodeLost", BUSY]),
         "{report}"
     );
     assert!(
-        report["unservedMilliseconds"].as_u64() > Some(0) && report["resumedSessions"].as_u64() >= Some(5),
+        report["unservedMilliseconds"].as_u64() > Some(0) && report["unconfirmedSessions"].as_u64() >= Some(3),
         "{report}"
     );
     let events = api.list("/api/v1/events", 500).expect("events");
@@ -143,7 +152,16 @@ pub(crate) fn power_cut_is_reported_and_leaves_no_session_behind(site: &mut Site
         "{messages:?}"
     );
 
-    let status = assert_nothing_is_left(site, &routes[0], &mut connections[..5]);
+    connections[..BUSY]
+        .iter()
+        .for_each(|connection| connection.stream.shutdown(Shutdown::Write).expect("a FIN"));
+    for connection in &mut connections[..BUSY] {
+        connection
+            .stream
+            .read_to_end(&mut Vec::new())
+            .expect("the server's FIN");
+    }
+    let status = assert_nothing_is_left(site, &routes[0], &mut connections[BUSY..5]);
     assert!(status["history"]["incompleteSteps"].as_u64() > Some(0), "{status}");
 }
 
