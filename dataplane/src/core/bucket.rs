@@ -28,7 +28,8 @@ impl Bucket {
             period_ns: u64::try_from(rate.period.as_nanos()).unwrap_or(u64::MAX),
             depth_ns: 0,
         };
-        bucket.depth_ns = bucket.cost(rate.burst.max(1));
+        // Workers read the clock once a round. Without a margin, one that is a moment behind would refuse a burst's last token.
+        bucket.depth_ns = bucket.cost(rate.burst.max(1)).saturating_add(bucket.cost(1) / 1000);
         bucket
     }
 
@@ -114,6 +115,14 @@ mod tests {
         assert_eq!(taken, [0, 1, 2, 3, 4, 5, 8, 12, 16, 20, 24, 28, 32, 36]);
         assert_eq!(bucket.take(full, Micros(60_000_000), 6), None, "no more than the burst");
         assert!(bucket.take(full, Micros(60_000_000), 5).is_some());
+    }
+
+    #[test]
+    fn burst_is_whole_for_a_worker_whose_clock_is_behind() {
+        let bucket = Bucket::new(&rate(1, 60, 2));
+        let full = bucket.take(0, Micros(1_020_000), 1).expect("the first token");
+        let full = bucket.take(full, Micros(1_000_000), 1).expect("the second token");
+        assert_eq!(bucket.take(full, Micros(1_020_000), 1), None);
     }
 
     fn rate(amount: u64, seconds: u64, burst: u64) -> Rate {
