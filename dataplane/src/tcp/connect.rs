@@ -17,6 +17,7 @@ use crate::io::token::Token;
 use crate::io::{sockets, transparent};
 use crate::state::limits::endpoint_slots::EndpointLimit;
 use crate::tcp::interest::Interest;
+use crate::tcp::kernel_handover::Mark;
 use crate::tcp::record::{Pending, Port, Ready, Record};
 use crate::tcp::sessions::Sessions;
 use crate::tcp::start_tls::SslRequest;
@@ -74,8 +75,9 @@ impl Sessions {
         let dial = record.dial.as_ref()?;
         let (attempt, hash) = (dial.attempt, dial.hash);
         let endpoint_state = dial.listener_state.endpoint(attempt, &self.shared)?;
-        record.handover.awaits_decision = record.is_undecided(&endpoint_state.session_settings, &self.shared);
-        if record.handover.awaits_decision {
+        let is_undecided = record.is_undecided(&endpoint_state.session_settings, &self.shared);
+        record.handover.set(Mark::AwaitsDecision, is_undecided);
+        if is_undecided {
             self.watch(key, Interest::Read);
             (self.timers).rearm(&mut self.records, key, self.clock.now().after(DECISION_INTERVAL));
             return None;

@@ -36,12 +36,31 @@ const UNUSED_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct HandoverState {
     pub(super) status: Option<Handover>,
+    /// A set of [`Mark`]s, in one byte to keep the record small.
+    marks: u8,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Mark {
     /// Keeps the session out of the ring, where its state is not all in its record.
-    pub(super) is_due: bool,
-    /// Whether its first attempt waits until mode Auto has decided.
-    pub(super) awaits_decision: bool,
-    /// Whether kernel forwarding knows of it as a lasting connection.
-    pub(super) is_listed: bool,
+    Due = 1,
+    /// Its first attempt waits until mode Auto has decided.
+    AwaitsDecision = 2,
+    /// Kernel forwarding knows of it as a lasting connection.
+    Listed = 4,
+}
+
+impl HandoverState {
+    pub(super) fn has(self, mark: Mark) -> bool {
+        self.marks & mark as u8 != 0
+    }
+
+    /// Sets or clears a mark, and returns whether it was set before.
+    pub(super) fn set(&mut self, mark: Mark, is_set: bool) -> bool {
+        let was_set = self.has(mark);
+        self.marks = self.marks & !(mark as u8) | (u8::from(is_set) * mark as u8);
+        was_set
+    }
 }
 
 /// The sessions that wait for their handover, by the time of the next look. The entry of a closed session stays until then.
@@ -199,7 +218,7 @@ impl Record {
 
     fn resume(&mut self) {
         self.socket_pair().into_iter().flatten().for_each(repair::resume);
-        self.handover.is_due = false;
+        self.handover.set(Mark::Due, false);
     }
 }
 
@@ -257,7 +276,7 @@ impl Sessions {
             record.fail_handover(HandoverFailure::TooFar, &self.shared);
         }
         if record.uring.is_some() && allowed != Allowed::Nothing {
-            record.handover.is_due = true;
+            record.handover.set(Mark::Due, true);
             self.streams.demote(&mut self.records, key, None);
             return HandoverStep::Again(now.after(Duration::from_millis(1)));
         }
@@ -272,7 +291,7 @@ impl Sessions {
         ) {
             Step::Wait => {}
             Step::Pause(side) => {
-                record.handover.is_due = true;
+                record.handover.set(Mark::Due, true);
                 if record
                     .port(side)
                     .is_none_or(|port| repair::pause(&port.socket).is_err())

@@ -11,6 +11,7 @@ use guideway_accounting::handover::ProxiedConnection;
 use crate::core::slab::Key;
 use crate::core::time::Micros;
 use crate::state::Shared;
+use crate::tcp::kernel_handover::Mark;
 use crate::tcp::record::Record;
 use crate::tcp::sessions::Sessions;
 
@@ -43,7 +44,7 @@ impl Lasting {
 
     /// Notes that a session has got its route, or that it leaves the proxy.
     pub(super) fn changed(&mut self, record: &Record, is_open: bool, shared: &Shared, now: Micros) {
-        if !record.handover.is_listed {
+        if !record.handover.has(Mark::Listed) {
             return;
         }
         let names = &record.stats.listener.names;
@@ -68,7 +69,7 @@ impl Sessions {
             && let Some((_, key)) = lasting.young.pop_front_if(|(due, _)| *due <= now)
         {
             if let Some(record) = self.records.get_mut(key) {
-                record.handover.is_listed = true;
+                record.handover.set(Mark::Listed, true);
                 lasting.changed(record, true, &self.shared, now);
             }
         }

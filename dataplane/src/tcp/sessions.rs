@@ -19,7 +19,7 @@ use crate::io::token::Token;
 use crate::state::Shared;
 use crate::tcp::acme::Undecided;
 use crate::tcp::interest::Interest;
-use crate::tcp::kernel_handover::Handovers;
+use crate::tcp::kernel_handover::{Handovers, Mark};
 use crate::tcp::lasting::Lasting;
 use crate::tcp::leases::Leases;
 use crate::tcp::listing::Listing;
@@ -405,7 +405,7 @@ impl Sessions {
             self.streams.demote(&mut self.records, key, None);
             return self.timers.rearm(&mut self.records, key, now);
         }
-        if std::mem::take(&mut record.handover.awaits_decision)
+        if record.handover.set(Mark::AwaitsDecision, false)
             && let Some(dial) = &record.dial
         {
             let attempt = dial.attempt;

@@ -25,6 +25,7 @@ use crate::io::token::Token;
 use crate::io::uring::{Completion, Connecting, Ring};
 use crate::state::Shared;
 use crate::tcp::interest::Interest;
+use crate::tcp::kernel_handover::Mark;
 use crate::tcp::record::{Port, Ready, Record};
 use crate::tcp::sessions::Sessions;
 
@@ -347,7 +348,7 @@ impl RingRelay<'_> {
         }
         // Multishot receives have no backpressure, so they need buffer budget.
         let is_eligible = record.is_plain()
-            && !record.handover.is_due
+            && !record.handover.has(Mark::Due)
             && !self.sessions.leases.covers(record)
             && self.ring.room() >= 2
             && !self.sessions.shared.are_buffers_spent(&record.stats.listener);
