@@ -274,7 +274,7 @@ impl Case {
     /// Opens and closes the flow, and returns the messages of both nodes.
     fn capture(self) -> Messages {
         let [first, second] = [1, 2].map(|number| self.start(number));
-        let request = || second.forwarder.pull(first.id).expect("a loaded program").request;
+        let request = || released_request(&second);
         let answer = |request: &[u8]| first.forwarder.answer(request).expect("a response");
         let first_request = request();
         let empty_response = answer(&first_request);
@@ -418,9 +418,17 @@ fn flow_table(slot: &[u8]) -> OwnedFd {
 /// Gives node 2 a response from node 1; returns the request that it answers.
 fn receive(node: &Node, response: &[u8]) -> Vec<u8> {
     let next = || node.forwarder.pull(NodeId(1)).expect("a loaded program");
-    let request = next().request;
+    let request = released_request(node);
     // On a busy machine, the node repeats its request to learn the peer's clock.
-    while node.forwarder.receive(&next(), Some(response)) && next().request == request {}
+    while node.forwarder.receive(&next(), Some(response)) && released_request(node) == request {}
+    request
+}
+
+/// Node 2's next request to node 1, as a release reads it: without the block in the place of a flow, which asks for proxied connections.
+fn released_request(node: &Node) -> Vec<u8> {
+    let mut request = node.forwarder.pull(NodeId(1)).expect("a loaded program").request;
+    let block = request.split_off(request.len() - SLOT_BYTES);
+    assert_eq!(block[0], 4, "the version of the prefix that it asks for");
     request
 }
 

@@ -58,7 +58,7 @@ fn path_mtu_record_matches_the_release() {
 /// The response of node 1 with one connection, and its record after an ICMP error about that.
 fn capture_path_mtu() -> Messages {
     let [first, second] = [1, 2].map(|number| PATH_MTU.start(number));
-    let request = second.forwarder.pull(first.id).expect("a loaded program").request;
+    let request = super::released_request(&second);
     first.pull_from(&second);
     let (client, vip) = (client(true, 1), vip(true));
     connect(&first, client, vip);
