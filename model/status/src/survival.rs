@@ -4,12 +4,13 @@ use guideway_plan::diagnosis::{Cause, Subject};
 use guideway_plan::plan::ListenerName;
 use guideway_resources::level;
 use guideway_resources::name::Name;
-use guideway_resources::resource::AnyRoute;
+use guideway_resources::resource::{AnyRoute, Listener};
 use guideway_resources::settings::ForwardingMode;
 
 use crate::attach::Attachment;
 use crate::backend_traffic;
 use crate::condition::{Derived, SURVIVES_NODE_LOSS};
+use crate::host::HostKey;
 use crate::listener::terminates;
 use crate::owner::Owner;
 use crate::view::StateView;
@@ -82,16 +83,7 @@ pub(crate) fn of_route(
     } else {
         "NAT"
     };
-    let has_quic_affinity =
-        backend_traffic::of_rule(state, route).is_some_and(|policy| policy.spec.affinity.quic_settings().is_some());
-    let mut protocols = listeners.iter().map(|(listener, _)| listener);
-    let message = if protocols.any(|listener| listener.is_quic() || (has_quic_affinity && listener.protocol == "UDP")) {
-        "new connections are handed over to the kernel after the handshake, and then any other node can continue them"
-    } else if listeners.iter().any(|(listener, _)| listener.protocol == "TLS") {
-        "new connections are handed over to the kernel after the ClientHello, and then any other node can continue them"
-    } else {
-        "the kernel forwards new sessions, and any other node can continue them"
-    };
+    let message = how_sessions_are_forwarded(state, route, listeners);
     // Clients show the text after a semicolon as an exception.
     let message = match proxied {
         0 => message.to_owned(),
@@ -99,4 +91,21 @@ pub(crate) fn of_route(
         _ => format!("{message}; {proxied} open connections are proxied, and would not survive"),
     };
     Some(Derived::holds(SURVIVES_NODE_LOSS, reason, message))
+}
+
+fn how_sessions_are_forwarded(
+    state: &dyn StateView,
+    route: &AnyRoute<'_>,
+    listeners: &[(&Listener, Vec<HostKey>)],
+) -> &'static str {
+    let has_quic_affinity =
+        backend_traffic::of_rule(state, route).is_some_and(|policy| policy.spec.affinity.quic_settings().is_some());
+    let mut protocols = listeners.iter().map(|(listener, _)| listener);
+    if protocols.any(|listener| listener.is_quic() || (has_quic_affinity && listener.protocol == "UDP")) {
+        "new connections are handed over to the kernel after the handshake, and then any other node can continue them"
+    } else if listeners.iter().any(|(listener, _)| listener.protocol == "TLS") {
+        "new connections are handed over to the kernel after the ClientHello, and then any other node can continue them"
+    } else {
+        "the kernel forwards new sessions, and any other node can continue them"
+    }
 }
