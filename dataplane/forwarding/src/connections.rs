@@ -217,10 +217,9 @@ impl List {
 
     /// Removes the connections that were left in previous processes.
     pub(crate) fn forget_inherited(&mut self) {
-        let inherited = Vec::from_iter(self.open.extract_if(.., |_, route| route.is_none()));
-        inherited
-            .into_iter()
-            .for_each(|(connection, _)| self.push(connection, false));
+        let (inherited, own) = (std::mem::take(&mut self.open).into_iter()).partition(|(_, route)| route.is_none());
+        self.open = own;
+        BTreeMap::into_keys(inherited).for_each(|connection| self.push(connection, false));
         self.has_inherited = false;
     }
 }

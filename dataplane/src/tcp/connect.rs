@@ -87,21 +87,14 @@ impl Sessions {
             record.stats.table_position = dial.listener_state.table_position(hash, self.stats.generation);
         }
         // The attempt was already counted when it joined the wait queue.
-        if record
-            .slot
-            .as_ref()
-            .is_some_and(|slot| slot.is_for(endpoint_state.limit.as_ref()))
-        {
+        if (record.slot.as_ref()).is_some_and(|slot| slot.is_for(endpoint_state.limit.as_ref())) {
             record.stats.dialed = self.clock.now();
         } else {
             self.stats.dialing(&mut record.stats, endpoint_state.counters, attempt);
         }
         record.session_settings = endpoint_state.session_settings;
         let tuning = record.session_settings.tuning;
-        let preserved = record
-            .session_settings
-            .preserves_client_address
-            .then_some(record.stats.client);
+        let preserved = (record.session_settings.preserves_client_address).then_some(record.stats.client);
         let is_for_ring = record.client.watched == Interest::None;
         self.timers.arm_connect(&mut self.records, key);
         match self.acquire_slot(key, endpoint_state.limit) {

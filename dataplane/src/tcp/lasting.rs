@@ -66,7 +66,8 @@ impl Sessions {
             return;
         }
         while lasting.changes.len() < BATCH
-            && let Some((_, key)) = lasting.young.pop_front_if(|(due, _)| *due <= now)
+            && lasting.young.front().is_some_and(|(due, _)| *due <= now)
+            && let Some((_, key)) = lasting.young.pop_front()
         {
             if let Some(record) = self.records.get_mut(key) {
                 record.handover.set(Mark::Listed, true);

@@ -136,16 +136,11 @@ pub(super) fn execute(task: Task) -> Result<(), Failure> {
         format,
         shares_loopback: arguments.allow_loopback,
     };
-    let mut import = guideway_import::import(
-        format,
-        File {
-            name: &name,
-            bytes: &bytes,
-        },
-        &options,
-        &host,
-    )
-    .map_err(ImportError::Syntax)?;
+    let file = File {
+        name: &name,
+        bytes: &bytes,
+    };
+    let mut import = guideway_import::import(format, file, &options, &host).map_err(ImportError::Syntax)?;
     let needs_hint = arguments.mode.forwarding.is_none() && import.clone().use_auto();
     if arguments.mode.forwarding.as_deref() == Some("Auto") {
         import.use_auto();

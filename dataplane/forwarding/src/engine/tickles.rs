@@ -162,7 +162,10 @@ impl Inputs {
         }
         let is_over =
             |losses: &Losses| losses.connections.is_empty() || (losses.round == PAUSES.len() && now >= losses.due);
-        for (node, losses) in tickles.lost.extract_if(.., |_, losses| is_over(losses)) {
+        let (over, others): (BTreeMap<_, _>, _) =
+            (std::mem::take(&mut tickles.lost).into_iter()).partition(|(_, losses)| is_over(losses));
+        tickles.lost = others;
+        for (node, losses) in over {
             let replica = self.peers.get_mut(&node).map(|peer| &mut peer.connections);
             replica
                 .into_iter()

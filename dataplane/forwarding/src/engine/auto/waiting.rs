@@ -56,8 +56,13 @@ impl WaitingSyns {
 
     /// Repeats the SYNs whose wait is over. The program must have the current modes.
     pub(in crate::engine) fn release(&mut self, program: &mut Program, inputs: &Inputs) {
-        let released = self.0.extract_if(.., |client, _| inputs.wait_of(client).is_none());
-        released.for_each(|(_, syn)| program.repeat_syn(&syn));
+        self.0.retain(|client, syn| {
+            let waits = inputs.wait_of(client).is_some();
+            if !waits {
+                program.repeat_syn(syn);
+            }
+            waits
+        });
     }
 }
 

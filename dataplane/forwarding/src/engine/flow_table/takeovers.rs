@@ -115,7 +115,8 @@ mod tests {
     #[test]
     fn session_is_resumed_once_packets_have_passed_both_ways() {
         // Each look has the time in seconds, the flags, the client's acknowledgement and the count of replies.
-        let cases: [(&str, &[(i64, u32, u32, u64)], bool); 7] = [
+        type Look = (i64, u32, u32, u64);
+        let cases: [(&str, &[Look], bool); 7] = [
             ("idle", &[(0, 0, 1, 0), (5, 0, 1, 0)], false),
             ("retransmissions", &[(0, CLIENT, 2, 0), (2, CLIENT, 2, 0)], false),
             ("only replies", &[(0, ENDPOINT, 1, 3), (2, ENDPOINT, 1, 6)], false),
