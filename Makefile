@@ -91,7 +91,7 @@ conformance: ## Run the Gateway API's conformance suite and write its report to 
 	@scripts/conformance.sh --report
 
 generate: ## Write the files that are generated from code
-	@cargo build --package guideway-node && cargo build --package guideway-model --example schemas && scripts/generated.sh && scripts/ui.sh --types
+	@bash -c 'source scripts/test-build.sh && build_tests --bin guideway --example schemas' && scripts/generated.sh && scripts/ui.sh --types
 
 deny: ## Check advisories, licences and bans with cargo-deny
 	@scripts/deny.sh
