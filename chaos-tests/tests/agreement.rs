@@ -21,15 +21,6 @@ const SESSIONS: usize = 12;
 /// The endpoint of each client.
 type Placement = BTreeMap<IpAddr, u8>;
 
-/// Addresses that no other case has used.
-fn clients(site: &Site, first: u8) -> Vec<IpAddr> {
-    let addresses = Vec::from_iter((first..first + 8).map(|last| site.lab.v4(last)));
-    for address in &addresses {
-        site.lab.must(OUTSIDE, &format!("ip addr add {address}/32 dev eth0"));
-    }
-    addresses
-}
-
 /// A route for each data path. Without `is_checked`, a redispatch moves a client.
 fn routes(site: &Site, protocol: &'static str, policy: &Value, is_checked: bool) -> [Route; 2] {
     [Mode::Proxy, Mode::Nat].map(|mode| {
@@ -105,7 +96,7 @@ fn endpoint_of(site: &Site, route: &Route, number: u8) -> SocketAddr {
 }
 
 pub(crate) fn parallel_first_sessions_end_on_one_endpoint(site: &mut Site) {
-    let clients = clients(site, 60);
+    let clients = site.add_clients(60);
     for (protocol, algorithm) in [
         ("TCP", "LeastConnections"),
         ("TCP", "RoundRobin"),
@@ -125,7 +116,7 @@ pub(crate) fn parallel_first_sessions_end_on_one_endpoint(site: &mut Site) {
 }
 
 pub(crate) fn path_fault_of_one_node_moves_no_client(site: &mut Site) {
-    let clients = clients(site, 70);
+    let clients = site.add_clients(70);
     let routes = ["OnChange", "Always"].map(|replication| routes(site, "TCP", &policy("Maglev", replication), true));
     let before = Vec::from_iter(routes.iter().flatten().map(|route| (route, agreed(route, &clients))));
     let unreachable = format!("unreachable {}", site.lab.v4(ENDPOINTS[0]));
@@ -145,7 +136,7 @@ pub(crate) fn path_fault_of_one_node_moves_no_client(site: &mut Site) {
 }
 
 pub(crate) fn short_outage_moves_a_client_on_all_nodes_or_none(site: &mut Site) {
-    let clients = &clients(site, 80)[..1];
+    let clients = &site.add_clients(80)[..1];
     for is_checked in [true, false] {
         for mut route in routes(site, "TCP", &policy("Maglev", "Always"), is_checked) {
             let before = agreed(&route, clients);
@@ -201,7 +192,7 @@ fn move_by_drain(site: &Site, route: &Route, clients: &[IpAddr]) {
 }
 
 pub(crate) fn change_of_mode_moves_no_client_back(site: &mut Site) {
-    let clients = clients(site, 90);
+    let clients = site.add_clients(90);
     let [mut route, _] = routes(site, "TCP", &policy("Maglev", "Always"), false);
     agreed(&route, &clients);
     route.mode = Mode::Nat;
@@ -217,7 +208,7 @@ pub(crate) fn change_of_mode_moves_no_client_back(site: &mut Site) {
 }
 
 pub(crate) fn node_that_missed_a_drain_pulls_no_client_back(site: &mut Site) {
-    let clients = clients(site, 110);
+    let clients = site.add_clients(110);
     let routes = routes(site, "TCP", &policy("Maglev", "Always"), false);
     routes.iter().for_each(|route| drop(agreed(route, &clients)));
     for side in ["saddr", "daddr"] {
@@ -239,7 +230,7 @@ pub(crate) fn node_that_missed_a_drain_pulls_no_client_back(site: &mut Site) {
 
 /// All clients share one key, as with HAProxy's `stick on dst`.
 pub(crate) fn short_outage_of_a_primary_without_failback_moves_nobody(site: &mut Site) {
-    let clients = &clients(site, 120)[..2];
+    let clients = &site.add_clients(120)[..2];
     let policy = json!({
         "standby": {"mode": "First"},
         "affinity": {"type": "ClientIP", "clientIP": {"ipv4PrefixLength": 0, "ipv6PrefixLength": 0}},
@@ -257,7 +248,7 @@ pub(crate) fn short_outage_of_a_primary_without_failback_moves_nobody(site: &mut
 }
 
 pub(crate) fn affinity_group_follows_a_move_on_all_nodes_and_both_data_paths(site: &mut Site) {
-    let clients = &clients(site, 130)[..2];
+    let clients = &site.add_clients(130)[..2];
     for (moved, replication) in [(0, "OnChange"), (1, "Always")] {
         let mut policy = policy("Maglev", replication);
         policy["affinity"]["clientIP"] = json!({"group": replication.to_lowercase()});

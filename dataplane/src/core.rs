@@ -13,6 +13,7 @@ mod compat;
 pub mod desired_pins;
 pub mod drops;
 pub mod ejection;
+pub(crate) mod evidence;
 pub(crate) mod exchange;
 pub mod expiry;
 pub mod failure_patterns;

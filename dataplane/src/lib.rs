@@ -115,11 +115,13 @@ pub use crate::state::acme::{AcmeChallenges, AcmeResponder};
 pub use crate::state::descriptors::open_descriptors;
 pub use crate::state::flows::replicas::FlowReplicas;
 pub use crate::state::flows::replicas::stream::{ReplicationBatch, ReplicationCursor};
+pub use crate::telemetry::ejections::flows::FlowOutcome;
 pub use crate::udp::probe::DatagramProbe;
 
 #[doc(hidden)]
 #[deprecated(note = "use `SessionEventBatch`")]
 pub use guideway_accounting::SessionEventBatch as Watched;
 pub use guideway_accounting::{
-    ExternalEvent, ExternalSession, ExternalSessions, SessionEvent, SessionEventBatch, SessionWatch, Tracer,
+    ExternalEvent, ExternalSession, ExternalSessions, IdleSession, SessionEvent, SessionEventBatch, SessionWatch,
+    Tracer,
 };

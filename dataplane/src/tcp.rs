@@ -6,6 +6,7 @@ mod acme;
 mod connect;
 mod full_endpoints;
 mod handover;
+mod idle_close;
 mod interest;
 mod kernel_handover;
 mod lasting;

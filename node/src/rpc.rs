@@ -7,6 +7,7 @@
 pub(crate) mod addresses;
 mod client;
 pub(crate) mod diagnostics;
+mod drains;
 mod limits;
 mod phase;
 mod rebalance;
@@ -125,6 +126,12 @@ pub(crate) enum RpcResponse {
         all: u64,
         /// Per requested endpoint.
         at: Vec<(SocketAddr, u64)>,
+        /// The idle ones among each of them, where that is not zero.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        idle_at: Vec<(SocketAddr, u64)>,
+        /// The idle proxied connections, if the node is draining.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        idle: Option<u64>,
     },
     AcmeChallenges(ChallengeState),
     RebalanceCount(NodeCount),

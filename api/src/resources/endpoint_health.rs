@@ -181,9 +181,21 @@ impl Row<'_> {
             "metadata.namespace" => vec![self.route.namespace.clone()],
             "spec.route" => vec![self.route.name.clone(), self.route_name()],
             "spec.endpoint" => vec![self.watched.endpoint.to_string()],
-            "status.health" => vec![health_label(state.is_down(&self.watched)).to_owned()],
+            "status.health" => {
+                vec![health_label(state.is_down(&self.watched) || self.ejection(state).is_some()).to_owned()]
+            }
             _ => Vec::new(),
         }
+    }
+
+    /// Which nodes have ejected an endpoint that has no other check, as its reason for being down.
+    fn ejection(&self, state: &State) -> Option<String> {
+        let ejected = (self.watched.check.probe == Probe::Sessions).then(|| state.ejected_endpoints(self.route))?;
+        let nodes = Vec::from_iter(ejected.get(&self.watched.endpoint)?.iter().copied());
+        Some(format!(
+            "ejected by {}, where its sessions have failed",
+            nodes.join(", ")
+        ))
     }
 
     fn route_name(&self) -> String {
@@ -223,10 +235,15 @@ impl Row<'_> {
             .nodes()
             .filter(|(id, record)| record.live && !abstains(id, record));
         let nodes = live.map(|(id, record)| node_vote(record, health, health.votes.get(&id)));
+        let ejection = self.ejection(state);
         HealthStatus {
-            health: if health.down { Health::Down } else { Health::Up },
+            health: if health.down || ejection.is_some() {
+                Health::Down
+            } else {
+                Health::Up
+            },
             takes_sessions: state.takes_sessions(self.route, self.watched.endpoint),
-            reason: non_empty(&health.reason),
+            reason: ejection.or_else(|| non_empty(&health.reason)),
             since: timestamp(health.since),
             returns_at: health.rises.and_then(timestamp),
             relapses: health.relapses,

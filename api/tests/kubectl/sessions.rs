@@ -146,6 +146,7 @@ async fn drains_are_shown_and_waited_for() {
         };
         let uid = cluster.state().get(&key).expect("a drain").meta().uid.clone();
         cluster.apply(guideway_model::Command::ReportDrain {
+            details: Default::default(),
             name: "x".to_owned(),
             uid,
             remaining: [(NodeId(1), 0)].into(),

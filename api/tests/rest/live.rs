@@ -248,5 +248,6 @@ fn row(id: LocalSessionId, client: &str, endpoint: &str) -> SessionRow {
         bytes: [1536, 20_000_000],
         packets: [0, 0],
         handover: None,
+        is_answered: false,
     }
 }

@@ -328,4 +328,26 @@ pub trait ExternalSessions: Send + Sync {
     fn detail(&self, id: LocalSessionId) -> Option<SessionDetail>;
     /// Closes a session, and returns whether it was alive.
     fn close(&self, id: LocalSessionId, reason: CloseReason) -> bool;
+    /// Closes a connection with a FIN if it is still idle, and returns whether it did or is about to.
+    fn close_idle(&self, _session: &IdleSession, _reason: CloseReason) -> bool {
+        false
+    }
+}
+
+/// A connection that a listing has shown as answered and idle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct IdleSession {
+    /// Its ID.
+    pub id: LocalSessionId,
+    /// Its byte counts in that listing.
+    pub bytes: [u64; 2],
+    /// The idle time that it needs if it has carried data since.
+    pub min_idle: Duration,
+}
+
+impl IdleSession {
+    /// Whether it may be closed, judged by its current row.
+    pub fn is_still_idle(&self, row: &SessionRow) -> bool {
+        row.is_answered && (row.bytes == self.bytes || row.idle >= self.min_idle)
+    }
 }

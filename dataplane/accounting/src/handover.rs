@@ -127,6 +127,8 @@ pub struct Connection {
     pub performance: guideway_plan::session::Performance,
     /// Whether its client's data needs a lease on a single writer, even if its route is gone.
     pub needs_lease: bool,
+    /// Whether no request waits for its answer.
+    pub is_answered: bool,
 }
 
 /// The TCP state of one socket.

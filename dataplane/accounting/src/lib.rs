@@ -54,7 +54,7 @@ pub use crate::counters::labels::endpoint_labels;
 pub use crate::counters::proxy::HeaderKind;
 pub use crate::counters::{Counters, EndpointCounters, ListenerCounters, Names};
 pub use crate::drops::DropReason;
-pub use crate::external::{ExternalEvent, ExternalSession, ExternalSessions};
+pub use crate::external::{ExternalEvent, ExternalSession, ExternalSessions, IdleSession};
 pub use crate::registry::Accounting;
 pub use crate::shares::Shares;
 pub use crate::side::Side;

@@ -224,6 +224,7 @@ mod tests {
             bytes: [0; 2],
             packets: [0; 2],
             handover: None,
+            is_answered: false,
         })
     }
 

@@ -1,8 +1,8 @@
 /* The fast path: data and acknowledgements of established flows, and traffic that is not Guideway's.
  *
- * It takes only packets that change no state but counters and sequence numbers, and decides that before it writes anything. For those it
- * must do exactly what `classify` does (dataplane/forwarding/tests/fast_path.rs). Everything is inlined and kept in the scratch area, because each
- * store to the stack costs a speculation barrier. */
+ * It takes only packets that change no state but counters, sequence numbers and whose turn it is, and decides that before it writes
+ * anything. For those it must do exactly what `classify` does (dataplane/forwarding/tests/fast_path.rs). Everything is inlined and kept in the
+ * scratch area, because each store to the stack costs a speculation barrier. */
 #pragma once
 #include "local.h"
 
@@ -237,6 +237,8 @@ INLINE int forward_data(struct __sk_buff *skb, struct scratch *s, struct flow *f
 	read_clock(s);
 	if (s->now > config.lease_until + ABANDONED_NS)
 		return SLOW_PATH;
+	if (s->packet.tuple.protocol == TCP && !take_turn(&s->packet, f, direction))
+		return TC_ACT_SHOT;
 	count_data(skb, s, f, direction);
 	const struct tuple *other = direction == FROM_CLIENT ? &f->mapping.reply : &f->mapping.client;
 	if (f->mapping.mode == MODE_NAT && translate_plain(skb, s, other, f->mapping.id, is_ipv6))

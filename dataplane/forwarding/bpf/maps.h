@@ -51,6 +51,8 @@ enum flow_flag {
 	EXPIRED = 1 << 24,
 	UNVERIFIED_ACK = 1 << 25,
 	INCONCLUSIVE = 1 << 26,
+	/* That flag matters only to a handshake. */
+	REQUESTED = INCONCLUSIVE,
 	STRAY_SYN = 1 << 27,
 	SECOND_STRAY_SYN = 1 << 28,
 	GAP = 1 << 29,

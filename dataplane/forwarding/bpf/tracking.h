@@ -6,6 +6,7 @@
 #include "selection.h"
 #include "shares.h"
 #include "timing.h"
+#include "turns.h"
 
 enum { MAX_SYN_DATA = 1 << 14 };
 
@@ -283,6 +284,8 @@ INLINE int track(struct __sk_buff *skb, struct scratch *s, struct flow *f, u32 s
 {
 	const struct packet *p = &s->packet;
 	volatile u64 was_assured = is_assured(f);
+	if (p->tcp_flags && !note_turn(slot, direction))
+		return 0;
 	/* A single old byte is a keepalive. */
 	if ((p->tcp_flags & ~TCP_FIN) == TCP_ACK && p->payload > 1 && p->sequence != f->sequence[direction] && f->flags & SEEN << direction)
 		note_loss(slot, direction);

@@ -455,6 +455,7 @@ pub(crate) const FOR_HALF_OPEN: usize = 1;
 pub(crate) const SPARE: u32 = 0;
 pub(crate) const TCP: u8 = 6;
 pub(crate) const UDP: u8 = 17;
+pub(crate) const TCP_FIN: u32 = 1;
 pub(crate) const TCP_SYN: u32 = 2;
 pub(crate) const TCP_RST: u32 = 4;
 /// The protocol byte of the keys of UDP flows that stay with the proxy.
@@ -505,6 +506,8 @@ pub(crate) mod flag {
     pub(crate) const UNVERIFIED_ACK: u32 = 1 << 25;
     /// A working endpoint may not have accepted the SYN either, so a timeout is not its failure.
     pub(crate) const INCONCLUSIVE: u32 = 1 << 26;
+    /// After the handshake: the client has sent the last data (`bpf/turns.h`).
+    pub(crate) const REQUESTED: u32 = INCONCLUSIVE;
     /// One SYN, or two, have arrived for the open connection, and no other packet since.
     pub(crate) const STRAY_SYN: u32 = 1 << 27;
     pub(crate) const SECOND_STRAY_SYN: u32 = 1 << 28;

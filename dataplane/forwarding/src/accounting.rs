@@ -102,6 +102,7 @@ fn event(report: &Report) -> Option<ExternalEvent> {
         Event::Refused(reason) => ExternalEvent::Denied {
             reason: close_reason(reason),
         },
+        Event::Unreachable | Event::Answered => return None,
         Event::Resumed => ExternalEvent::Resumed,
         Event::Released => ExternalEvent::Released,
     })

@@ -407,6 +407,7 @@ impl Engine {
         running.flows.takeovers.expire(now());
         if !self.is_standing_by {
             running.flows.close_quic_flows(&mut running.program, &self.inputs);
+            running.flows.follow_idle_closes(&mut running.program);
             running.flows.orphans.probe(&mut running.program, &self.inputs);
             running.probes.probe(&mut running.program, &self.inputs);
             running

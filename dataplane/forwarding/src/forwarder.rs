@@ -445,6 +445,12 @@ impl Forwarder {
         self.shared.engine().close(id, reason)
     }
 
+    /// Closes a connection with a FIN toward its client if it is still idle, and returns whether it did or is about to. No request
+    /// reaches the endpoint between the decision and the close.
+    pub fn close_idle_session(&self, session: &guideway_accounting::IdleSession, reason: Reason) -> bool {
+        self.shared.engine().close_idle(session, reason)
+    }
+
     /// For an in-place upgrade: what [`Forwarder::take_over`] needs in the next process, with a descriptor of the flow table.
     ///
     /// # Errors

@@ -35,6 +35,16 @@ pub(crate) fn keepalive(from: SocketAddr, to: SocketAddr, sequence: u32, ack: u3
     (segment.ack(ack).write_to_vec(&mut frame, &[])).map_or(Vec::new(), |()| frame)
 }
 
+/// An ACK, with or without a FIN. Its window is open, so that a client that sends more gets a reset.
+pub(crate) fn ack(from: SocketAddr, to: SocketAddr, (sequence, ack): (u32, u32), has_fin: bool) -> Vec<u8> {
+    let segment = ip(from.ip(), to.ip())
+        .tcp(from.port(), to.port(), sequence, 1024)
+        .ack(ack);
+    let segment = if has_fin { segment.fin() } else { segment };
+    let mut frame = Vec::new();
+    segment.write_to_vec(&mut frame, &[]).map_or(Vec::new(), |()| frame)
+}
+
 pub(crate) fn syn(from: SocketAddr, to: SocketAddr, sequence: u32) -> Vec<u8> {
     syn_with(from, to, sequence, &[])
 }

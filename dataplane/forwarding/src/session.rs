@@ -90,6 +90,10 @@ pub enum Event {
     Resumed,
     /// Another node has taken it over.
     Released,
+    /// An ICMP error, or the loss of its endpoint's host, has refused a UDP flow.
+    Unreachable,
+    /// Replies to a UDP flow have passed another node.
+    Answered,
 }
 
 /// How an endpoint failed to accept a session.

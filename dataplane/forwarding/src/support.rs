@@ -227,7 +227,7 @@ fn backend_setting(upstream: &Upstream, mode: ForwardingMode, is_tcp: bool) -> O
             "with DirectReturn, udp.expectedReplies",
         ),
         (
-            !is_tcp && sees_no_replies && upstream.passive.is_some(),
+            !is_tcp && sees_no_replies && upstream.passive.as_ref().is_some_and(|passive| !passive.is_implicit),
             "with DirectReturn, a passive health check of UDP",
         ),
     ])

@@ -77,7 +77,11 @@ fn compare(is_ipv4: bool, protocol: Protocol, forwarding: ForwardingMode) {
             forwarded += u32::from(one.action == REDIRECT);
         }
         let [one, other] = [&fast, &general].map(|node| until("the session", || node.session(client)));
-        assert_eq!((one.state, one.bytes), (other.state, other.bytes), "{client}");
+        assert_eq!(
+            (one.state, one.bytes, one.is_answered),
+            (other.state, other.bytes, other.is_answered),
+            "{client}"
+        );
     }
     assert!(forwarded > FLOWS * PACKETS / 2, "{forwarded}");
 }

@@ -11,6 +11,7 @@ mod dirty_slots;
 mod fast_path;
 mod floods;
 mod handshake;
+mod idle_close;
 mod model;
 mod namespaces;
 mod packets;

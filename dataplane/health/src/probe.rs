@@ -4,6 +4,7 @@ mod datagram;
 mod grpc;
 mod http;
 mod mysql;
+mod ntp;
 mod proxy_header;
 mod quic;
 mod send_expect;
@@ -65,6 +66,10 @@ enum Failure {
     Status { target: SocketAddr, status: u16 },
     #[error("DNS server {target} returned RCODE {code}")]
     Dns { target: SocketAddr, code: u8 },
+    #[error("the clock of NTP server {target} is not synchronized")]
+    NtpUnsynchronized { target: SocketAddr },
+    #[error("NTP server {target} refused the request with kiss code {code}")]
+    NtpRefused { target: SocketAddr, code: String },
     #[error("{target} offers neither QUIC version 1 nor 2")]
     QuicVersion { target: SocketAddr },
     #[error("{target} sent an invalid HTTP/1.1 response")]
@@ -116,6 +121,8 @@ impl Failure {
             | Failure::NotExpected { .. }
             | Failure::Status { .. }
             | Failure::Dns { .. }
+            | Failure::NtpUnsynchronized { .. }
+            | Failure::NtpRefused { .. }
             | Failure::QuicVersion { .. }
             | Failure::NotHttp { .. }
             | Failure::Tls { .. }
@@ -246,6 +253,7 @@ async fn run(cx: Context<'_>) -> Result<(), Failure> {
         (Probe::Udp(exchange), _) => datagram::exchange(target, sockets.sources, check.proxy, exchange).await,
         (Probe::Dns(dns), _) => datagram::query_dns(target, sockets.sources, check.proxy, dns).await,
         (Probe::Quic, _) => Box::pin(quic::negotiate_version(target, sockets.sources, check.proxy)).await,
+        (Probe::Ntp, _) => Box::pin(ntp::ask_time(target, sockets.sources, check.proxy)).await,
         (Probe::Steps(steps), _) => Box::pin(steps::run(cx, steps)).await,
         (Probe::Tls(tls), _) => Box::pin(run_over_tls(cx, tls)).await,
         (Probe::Galera, _) => Box::pin(mysql::check_galera(cx)).await,
@@ -293,6 +301,7 @@ async fn exchange(cx: Context<'_>, stream: &mut dyn Stream) -> Result<(), Failur
         | Probe::Udp(_)
         | Probe::Dns(_)
         | Probe::Quic
+        | Probe::Ntp
         | Probe::Steps(_)
         | Probe::Sessions
         | Probe::Agent => Ok(()),

@@ -67,6 +67,11 @@ impl Exchange {
         Some(took_us)
     }
 
+    /// Whether the client has sent the last data.
+    pub(crate) fn is_requested(&self) -> bool {
+        self.turn == Turn::Requested
+    }
+
     pub(crate) fn end(&mut self, side: Side) {
         self.closed_by.get_or_insert(side);
     }

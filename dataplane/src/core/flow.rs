@@ -132,7 +132,8 @@ pub struct Flow {
     one_way: bool,
     expected_replies: u32,
     idle: Micros,
-    touched: Micros,
+    /// When the endpoint last sent, or else when the flow was opened.
+    replied: Micros,
     /// When the client last sent.
     heard: Micros,
     datagrams: [u64; 2],
@@ -146,7 +147,7 @@ impl Flow {
             one_way: terms.one_way,
             expected_replies: terms.replies,
             idle: Micros(0).after(terms.idle),
-            touched: now,
+            replied: now,
             heard: now,
             datagrams: [0; 2],
         }
@@ -159,7 +160,7 @@ impl Flow {
 
     /// Counts datagrams of the client that the kernel has forwarded, which it does whatever the state.
     pub(crate) fn count_forwarded(&mut self, count: u32, now: Micros) {
-        (self.touched, self.heard) = (now, now);
+        self.heard = now;
         self.datagrams[0] += u64::from(count);
     }
 
@@ -200,7 +201,12 @@ impl Flow {
 
     /// When a datagram last came, either way.
     pub fn touched(&self) -> Micros {
-        self.touched
+        self.replied.max(self.heard)
+    }
+
+    /// Whether the endpoint has never answered, or has been silent for a second although the client has sent since.
+    pub(crate) fn lacks_reply(&self, now: Micros) -> bool {
+        self.datagrams[1] == 0 || (self.heard > self.replied && now.since(self.replied) >= Duration::from_secs(1))
     }
 
     /// Time since the client last sent. An endpoint may continue sending to an entry that its client has left.
@@ -226,7 +232,6 @@ impl Flow {
     pub fn on(&mut self, event: Event, now: Micros) -> Step {
         match (event, self.state) {
             (Event::Datagrams(count), State::Answering { .. }) => {
-                self.touched = now;
                 self.heard = now;
                 self.datagrams[0] += u64::from(count);
                 Step::Forward
@@ -276,12 +281,12 @@ impl Flow {
 
     /// The idle deadline.
     pub fn deadline(&self) -> Micros {
-        Micros(self.touched.0.saturating_add(self.idle.0))
+        Micros(self.touched().0.saturating_add(self.idle.0))
     }
 
     /// Replies are counted against the datagrams of the client: resolvers ask for A and AAAA from one port.
     fn replied(&mut self, count: u32, now: Micros) -> Step {
-        self.touched = now;
+        self.replied = now;
         self.datagrams[1] += u64::from(count);
         let expected = self.datagrams[0].saturating_mul(u64::from(self.expected_replies));
         if expected > 0 && self.datagrams[1] >= expected {

@@ -378,7 +378,8 @@ impl Session {
         Ops::one(Op::Shutdown { to: side.other() })
     }
 
-    fn finish(&mut self, reason: CloseReason) -> Ops {
+    /// Closes both connections with a FIN.
+    pub(crate) fn finish(&mut self, reason: CloseReason) -> Ops {
         self.state = State::Closed;
         Ops::one(Op::Close { reason, reset: false })
     }

@@ -9,6 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use guideway_accounting::IdleSession;
 use guideway_plan::session::{LocalSessionId, SessionDetail, SessionRow};
 
 use crate::core::close_reason::CloseReason;
@@ -31,6 +32,8 @@ pub(crate) enum Query {
     Detail(LocalSessionId),
     /// Close these.
     Close(Vec<LocalSessionId>, CloseReason),
+    /// Close those of these that are still idle.
+    CloseIdle(Vec<IdleSession>, CloseReason),
     /// Turn TCP keepalive on toward the clients of these.
     EnableKeepalive(Vec<LocalSessionId>),
 }

@@ -59,6 +59,7 @@ impl Listing<'_> {
             bytes: session.bytes,
             packets: [0; 2],
             handover: record.handover.status,
+            is_answered: record.is_answered(),
         })
     }
 

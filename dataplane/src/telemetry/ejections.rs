@@ -1,19 +1,27 @@
 //! Passive health checks: endpoints that this node has ejected.
 //!
 //! Each endpoint has a [`core::ejection`](crate::core::ejection) state machine, which gets one event per attempt and
-//! one for the session's outcome.
+//! one for the session's outcome. [`flows`] judges UDP endpoints.
+
+pub(crate) mod flows;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicI32, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use guideway_plan::health::{Ejection, EjectionCause, Passive};
 use guideway_plan::plan::{EndpointPhase, Entry, Pool, PoolId};
 
 use crate::core::ejection::{Event, Machine};
+use crate::core::evidence::Evidence;
 use crate::core::time::Micros;
 use crate::telemetry::metrics as list;
+
+/// How long a check is kept after its last outcome. Kernel forwarding holds no reference to it.
+const KEPT: Duration = Duration::from_secs(300);
 
 /// The passive health checks of all pools.
 #[derive(Debug, Default)]
@@ -56,11 +64,18 @@ pub(crate) struct PassiveCheck {
     route: Arc<str>,
     endpoint: SocketAddr,
     record: Mutex<Record>,
+    /// When a UDP reply has last cleared the evidence, in microseconds; 0 for never.
+    replied: AtomicU64,
+    /// Positive while the pool's endpoints usually answer a UDP flow's first datagram. They share it.
+    trust: Arc<AtomicI32>,
 }
 
 #[derive(Debug)]
 struct Record {
     machine: Machine,
+    evidence: Evidence,
+    /// The time of the last outcome.
+    used: Option<Micros>,
     passive: Arc<Passive>,
     /// The latest version of the pool, for its other endpoints. Weak, so that sessions do not keep it alive.
     peers: Weak<Pool>,
@@ -76,13 +91,20 @@ impl Ejections {
         passive: &Arc<Passive>,
     ) -> Arc<PassiveCheck> {
         let mut known = self.known();
+        let mut siblings = known.range((pool.id.clone(), SocketAddr::from(([0; 4], 0)))..);
+        let trust =
+            (siblings.next()).and_then(|((id, _), sibling)| (*id == pool.id).then(|| Arc::clone(&sibling.trust)));
         let passive_check = known.entry((pool.id.clone(), endpoint)).or_insert_with(|| {
             Arc::new(PassiveCheck {
                 pool: pool.id.clone(),
                 route: Arc::clone(route),
                 endpoint,
+                replied: AtomicU64::new(0),
+                trust: trust.unwrap_or_default(),
                 record: Mutex::new(Record {
                     machine: Machine::default(),
+                    evidence: Evidence::default(),
+                    used: None,
                     passive: Arc::clone(passive),
                     peers: Weak::new(),
                 }),
@@ -99,9 +121,16 @@ impl Ejections {
     pub(crate) fn record(&self, passive_check: &PassiveCheck, event: Event, now: Micros) {
         let mut record = passive_check.record();
         let passive = Arc::clone(&record.passive);
-        let Some(cause) = record.machine.on(event, &passive, now) else {
-            return;
-        };
+        record.used = Some(now);
+        if let Some(cause) = record.machine.on(event, &passive, now) {
+            self.eject(passive_check, &mut record, cause, now);
+        }
+    }
+
+    /// Ejects an endpoint if enough others remain.
+    fn eject(&self, passive_check: &PassiveCheck, record: &mut Record, cause: EjectionCause, now: Micros) {
+        let passive = Arc::clone(&record.passive);
+        record.evidence.clear(now);
         let Some(pool) = record.peers.upgrade() else { return };
         let deciding = self.deciding.lock().unwrap_or_else(PoisonError::into_inner);
         if !self.leaves_enough(&pool, passive_check.endpoint, passive.most_percent, now) {
@@ -182,12 +211,15 @@ impl Ejections {
         all
     }
 
-    /// Ends expired ejections and drops unused checks.
+    /// Judges the flows whose replies have become overdue, ends expired ejections and drops unused checks.
     pub(crate) fn tick(&self, now: Micros) {
         let mut known = self.known();
         known.retain(|_, passive_check| {
-            let record = passive_check.record();
-            Arc::strong_count(passive_check) > 1 || !record.machine.is_forgotten(&record.passive, now)
+            let mut record = passive_check.record();
+            self.judge_flows(passive_check, &mut record, now);
+            let is_used =
+                Arc::strong_count(passive_check) > 1 || record.used.is_some_and(|used| now.since(used) < KEPT);
+            is_used || !record.machine.is_forgotten(&record.passive, now)
         });
         let is_over =
             |own: &BTreeMap<SocketAddr, (EjectionCause, Micros)>| own.values().any(|(_, until)| *until <= now);

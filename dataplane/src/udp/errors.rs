@@ -33,7 +33,7 @@ impl Record {
                         stats.dropped_in(&self.listener_state, self.id, DropReason::Refused, 1);
                     }
                     stats.icmp_error(&self.endpoint);
-                    stats.refused(&self.listener_state, &self.endpoint, &mut self.flow);
+                    stats.refused(&self.listener_state, (self.id.client(), &self.endpoint), &mut self.flow);
                 }
                 // The endpoint is fine, so the flow stays.
                 QueuedError::PacketTooBig => {
@@ -58,7 +58,7 @@ impl Record {
                     stats.dropped_in(&self.listener_state, self.id, drop_reason(errno), count);
                     // This node has lost its route, for which there is no ICMP error.
                     if is_unreachable(errno) {
-                        stats.refused(&self.listener_state, &self.endpoint, &mut self.flow);
+                        stats.refused(&self.listener_state, (self.id.client(), &self.endpoint), &mut self.flow);
                     }
                 }
             }

@@ -27,11 +27,11 @@ use crate::core::time::Micros;
 use crate::core::wheel::Link;
 use crate::io::uring::reactor::Reactor;
 use crate::io::{sockets, udp_socket};
-use crate::listener::Selection;
-use crate::state::Admission;
+use crate::listener::{Selection, avoided};
 use crate::state::flows::directory::Owner;
 use crate::state::flows::handover::Handed;
 use crate::state::flows::ports::Lease;
+use crate::state::{Admission, Shared};
 use crate::telemetry::EndpointCounters;
 use crate::udp::listener_socket::UdpListenerState;
 use crate::udp::quic::kernel_handover::QuicHandover;
@@ -64,6 +64,16 @@ impl Record {
         }
         attempt
     }
+
+    /// Whether the flow's endpoint fails this node's checks, and another does not. A QUIC connection could not go on elsewhere.
+    fn has_healthier_endpoint(&self, shared: &Shared, now: Micros) -> bool {
+        let pool = self.listener_state.base.pool().filter(|_| self.quic.is_none());
+        let Some((pool, is_avoided)) = pool.and_then(|pool| Some((pool, avoided(pool, shared, now)?))) else {
+            return false;
+        };
+        let mut others = pool.ready().chain(pool.standby_candidates(0));
+        is_avoided(self.attempt.entry) && others.any(|entry| !is_avoided(entry))
+    }
 }
 
 impl Flows {
@@ -88,6 +98,9 @@ impl Flows {
         let record = self.state.records.get_mut(key)?;
         if record.flow.quiet(now) >= QUIET {
             record.retire_and_unpin_if_stale(&self.state.shared, now);
+        }
+        if record.flow.lacks_reply(now) && record.has_healthier_endpoint(&self.state.shared, now) {
+            record.flow.on(Event::Removed, now);
         }
         // A retry has already passed the rate limit.
         if !arrival.is_retry && !record.apply_rate_limit(arrival, &mut self.state.stats, self.state.clock.now()) {
@@ -411,7 +424,9 @@ impl Flows {
                 Err(errno) => errno,
             };
             let failure = sockets::connect_failure(errno, endpoint.address);
-            self.state.stats.connect_failed(listener_state, &endpoint, failure);
+            self.state
+                .stats
+                .connect_failed(listener_state, (arrival.id.client(), &endpoint), failure);
             self.state.stats.trace(listener_state, arrival.id, Some(target), || {
                 TraceStep::ConnectFailed(failure.as_str().to_owned())
             });

@@ -10,11 +10,11 @@ use super::Arrival;
 use crate::admission::flow::FlowGuard;
 use crate::core::close_reason::CloseReason;
 use crate::core::drops::DropReason;
-use crate::core::ejection::Event;
 use crate::core::session::Side;
 use crate::core::time::Micros;
 use crate::io::send_batch;
 use crate::state::Shared;
+use crate::telemetry::ejections::flows::FlowOutcome;
 use crate::udp::listener_socket::UdpListenerState;
 use crate::udp::record::Record;
 use crate::udp::state::UdpState;
@@ -131,8 +131,11 @@ impl Record {
     /// Counts replies from the endpoint.
     pub(super) fn count_replies(&mut self, datagrams: u32, bytes: usize, stats: &mut UdpStats) {
         let [_, replies] = self.flow.datagrams();
+        if datagrams > 0 {
+            stats.report_outcome(&self.endpoint, FlowOutcome::Replied);
+        }
         if replies == u64::from(datagrams) && datagrams > 0 {
-            stats.report_outcome(&self.endpoint, Event::Accepted);
+            stats.report_outcome(&self.endpoint, FlowOutcome::Succeeded);
             stats.first_reply(self);
         }
         stats.trace_datagrams(self, Side::Endpoint, (datagrams, bytes), || {

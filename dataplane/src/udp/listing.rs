@@ -50,6 +50,7 @@ impl Listing<'_> {
             bytes: record.bytes,
             packets: record.flow.datagrams(),
             handover: record.handover().map(|handover| handover.status),
+            is_answered: false,
         })
     }
 

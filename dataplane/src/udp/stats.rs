@@ -2,6 +2,7 @@
 
 mod trace;
 
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -14,7 +15,6 @@ use rustix::io::Errno;
 
 use crate::core::close_reason::CloseReason;
 use crate::core::drops::DropReason;
-use crate::core::ejection::Event;
 use crate::core::failure_patterns;
 use crate::core::flow::{self, Flow, State};
 use crate::core::flow_id::FlowId;
@@ -25,6 +25,7 @@ use crate::io::clock::CachedClock;
 use crate::io::sockets;
 use crate::state::Shared;
 use crate::telemetry::ejections::Ejections;
+use crate::telemetry::ejections::flows::FlowOutcome;
 use crate::telemetry::{Counters, EndpointCounters};
 use crate::udp::Arrival;
 use crate::udp::listener_socket::UdpListenerState;
@@ -75,13 +76,13 @@ impl UdpStats {
     pub(super) fn connect_failed(
         &mut self,
         listener_state: &UdpListenerState,
-        endpoint: &Rc<EndpointCounters>,
+        (client, endpoint): (SocketAddr, &Rc<EndpointCounters>),
         failure: ConnectFailure,
     ) {
         self.counters.connect_failed(endpoint, failure);
         self.counters.attempt_failed(&listener_state.base.counters);
         if failure.is_of_endpoint() {
-            self.report_outcome(endpoint, Event::NotAccepted);
+            self.report_outcome(endpoint, FlowOutcome::Refused(client));
         }
         if let Some(cause) = failure_patterns::of_failure(failure) {
             self.counters
@@ -104,6 +105,9 @@ impl UdpStats {
             attempt: record.attempt.number,
             source: None,
         });
+        if !record.flow.is_one_way() {
+            self.report_outcome(&record.endpoint, FlowOutcome::Opened(record.id.client()));
+        }
         if self.open_lines {
             self.write(record, None);
         }
@@ -200,7 +204,7 @@ impl UdpStats {
         self.counters.port_freed(&record.endpoint);
         // The only success that a one-way flow can show is that it ended without an error.
         if record.flow.is_one_way() && record.flow.state() == (State::Answering { errors: 0 }) {
-            self.report_outcome(&record.endpoint, Event::Accepted);
+            self.report_outcome(&record.endpoint, FlowOutcome::Succeeded);
         }
         let [to_endpoint, to_client] = record.bytes;
         let closed = ClosedRecord {
@@ -264,14 +268,11 @@ impl UdpStats {
     pub(super) fn refused(
         &mut self,
         listener_state: &UdpListenerState,
-        endpoint: &Rc<EndpointCounters>,
+        (client, endpoint): (SocketAddr, &Rc<EndpointCounters>),
         flow: &mut Flow,
     ) {
-        let is_first = flow.datagrams()[1] == 0 && flow.state() == (State::Answering { errors: 0 });
         flow.on(flow::Event::Error, self.clock.now());
-        if is_first {
-            self.report_outcome(endpoint, Event::NotAccepted);
-        }
+        self.report_outcome(endpoint, FlowOutcome::Refused(client));
         let counters = &listener_state.base.counters;
         self.counters
             .count_cause(counters, Cause::DatagramsRefused, Some(endpoint.address));
@@ -280,10 +281,10 @@ impl UdpStats {
         }
     }
 
-    /// Reports a flow's first reply or refusal to the passive health check.
-    pub(super) fn report_outcome(&self, endpoint: &EndpointCounters, event: Event) {
+    /// Reports a flow's outcome to the passive health check.
+    pub(super) fn report_outcome(&self, endpoint: &EndpointCounters, outcome: FlowOutcome) {
         if let Some(passive_check) = &endpoint.passive_check {
-            self.ejections.record(passive_check, event, self.clock.now());
+            self.ejections.record_flow(passive_check, outcome, self.clock.now());
         }
     }
 

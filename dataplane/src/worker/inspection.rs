@@ -1,7 +1,7 @@
 //! Serves session queries in slices, so that traffic is not delayed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use guideway_plan::node::Protocol;
@@ -66,19 +66,7 @@ impl Worker {
             }
             Query::At(addresses) => {
                 let (range, is_done) = self.slice(protocol, next);
-                let range = range.filter(|(protocol, index)| {
-                    let local = match protocol {
-                        Protocol::Tcp => [
-                            self.sessions.listing().dialled(*index),
-                            self.sessions.listing().nat_source(*index),
-                        ],
-                        Protocol::Udp => [self.flows.listing().dialled(*index), None],
-                    };
-                    local
-                        .into_iter()
-                        .flatten()
-                        .any(|local| addresses.contains(&local.ip().to_canonical()))
-                });
+                let range = range.filter(|(protocol, index)| self.is_at(*protocol, *index, addresses));
                 let rows = range.filter_map(|(protocol, index)| self.row(protocol, index));
                 (Chunk::Rows(rows.collect(), self.clock.now()), is_done)
             }
@@ -94,6 +82,12 @@ impl Worker {
             Query::Close(ids, reason) => {
                 let (batch, is_done) = next_batch(ids, next);
                 (Chunk::Affected(self.close_some(&batch, *reason)), is_done)
+            }
+            Query::CloseIdle(sessions, reason) => {
+                let (batch, is_done) = next_batch(sessions, next);
+                let connections = batch.iter().filter(|session| session.id.protocol == Protocol::Tcp);
+                let closed = connections.filter(|session| self.sessions.close_idle(key(session.id), session, *reason));
+                (Chunk::Affected(closed.count()), is_done)
             }
             Query::EnableKeepalive(ids) => {
                 let (batch, is_done) = next_batch(ids, next);
@@ -124,6 +118,18 @@ impl Worker {
             (*protocol, *next) = (Protocol::Udp, 0);
         }
         ((start..end).map(move |index| (of, index)), is_done)
+    }
+
+    /// Whether a session's client has dialled one of these addresses, or the session connects from one.
+    fn is_at(&self, protocol: Protocol, index: u32, addresses: &BTreeSet<IpAddr>) -> bool {
+        let local = match protocol {
+            Protocol::Tcp => [
+                self.sessions.listing().dialled(index),
+                self.sessions.listing().nat_source(index),
+            ],
+            Protocol::Udp => [self.flows.listing().dialled(index), None],
+        };
+        (local.into_iter().flatten()).any(|local| addresses.contains(&local.ip().to_canonical()))
     }
 
     fn row(&self, protocol: Protocol, index: u32) -> Option<SessionRow> {
@@ -180,9 +186,9 @@ impl Worker {
 }
 
 /// The next IDs, and whether they are the last.
-fn next_batch(ids: &[LocalSessionId], next: &mut u32) -> (Vec<LocalSessionId>, bool) {
+fn next_batch<Id: Copy>(ids: &[Id], next: &mut u32) -> (Vec<Id>, bool) {
     let start = *next as usize;
-    let batch: Vec<LocalSessionId> = ids.iter().skip(start).take(BATCH).copied().collect();
+    let batch: Vec<Id> = ids.iter().skip(start).take(BATCH).copied().collect();
     *next += u32::try_from(batch.len()).unwrap_or(u32::MAX);
     let is_done = start + batch.len() >= ids.len();
     (batch, is_done)

@@ -11,7 +11,7 @@ use guideway_plan::health::{EjectionCause, Passive};
 use guideway_plan::node::SocketKey;
 use guideway_plan::plan::{Entry, Listener, ListenerService};
 
-use crate::bed::datagrams::{ClosedPort, Server, UdpPort, ask, client};
+use crate::bed::datagrams::{ClosedPort, Server, UdpPort, ask, client, client_on};
 use crate::bed::endpoint::{Blackhole, Endpoint};
 use crate::bed::plans::{self, Share};
 use crate::bed::{DRIVERS, Port, TestBed, config, dial, eventually, read_exactly, read_to_end, reset};
@@ -21,6 +21,7 @@ const LONG: Duration = Duration::from_secs(3600);
 
 fn passive(consecutive: u32, most_percent: u8, ejection: Duration) -> Passive {
     Passive {
+        is_implicit: false,
         ignores_resets: false,
         consecutive,
         failure_percent: None,
@@ -167,7 +168,7 @@ fn max_ejection_percent_is_enforced() {
 }
 
 #[test]
-fn port_unreachable_ejects_udp_endpoint() {
+fn port_unreachable_of_several_clients_ejects_udp_endpoint() {
     for driver in DRIVERS {
         let (dead, live) = (ClosedPort::at(), Server::echo());
         let udp_port = UdpPort::reserve();
@@ -179,9 +180,12 @@ fn port_unreachable_ejects_udp_endpoint() {
         );
         bed.activate(plans::plan(1, &[listener]));
         bed.wait_bound();
-        for _ in 0..2 {
+        for _ in 0..20 {
             assert_eq!(ask(&client(), udp_port.address(), b"hello"), b"hello");
         }
+        assert_eq!(ejected(&bed), []);
+        let other = client_on([127, 0, 0, 2].into());
+        assert_eq!(ask(&other, udp_port.address(), b"hello"), b"hello");
         eventually("the ejection", || {
             let out = ejected(&bed);
             let expected = [(dead.address(), EjectionCause::NotAccepting)];

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::net::{Shutdown, SocketAddr, TcpStream, UdpSocket};
 
-use guideway_dataplane::{CloseReason, SessionEvent};
+use guideway_dataplane::{CloseReason, IdleSession, SessionEvent};
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::{Pool, Why};
 use guideway_plan::session::{LocalSessionId, SessionRow, SessionState, TablePosition};
@@ -175,6 +175,40 @@ fn closed_session_reports_given_reason() {
             assert_eq!(read_to_end(&stream), (Vec::new(), End::Reset));
             assert_eq!(watched.line(1)["reason"], word);
         }
+    }
+}
+
+#[test]
+fn only_an_answered_session_is_closed_as_idle() {
+    for (driver, exchanges) in DRIVERS
+        .into_iter()
+        .flat_map(|driver| [(driver, 0), (driver, 1), (driver, 200)])
+    {
+        let (endpoint, connections) = Endpoint::handing_over();
+        let (bed, address) = TestBed::with_pool(config(driver), &[endpoint.share()]);
+        let (client, server) = (dial(address), connections.next());
+        let pass = |mut from: &TcpStream, to: &TcpStream| {
+            from.write_all(b"x").expect("write");
+            read_exactly(to, 1);
+        };
+        let close = |row: &SessionRow| {
+            let (id, bytes, min_idle) = (row.id, row.bytes, TIMEOUT);
+            let sessions = [IdleSession { id, bytes, min_idle }];
+            bed.plane.close_idle_sessions(&sessions, CloseReason::Drained).found
+        };
+        let mut row = expect(&bed, "a silent session", |row| row.is_answered);
+        for _ in 0..exchanges {
+            pass(&client, &server);
+            assert_eq!(close(&expect(&bed, "a request", |row| !row.is_answered)), 0);
+            pass(&server, &client);
+            assert_eq!(close(&row), 0, "it has been used since that listing");
+            row = expect(&bed, "an answer", |row| row.is_answered);
+        }
+        eventually("the close", || (close(&row) == 1).then_some(()).ok_or("open"));
+        assert_eq!(
+            [&client, &server].map(|stream| read_to_end(stream).1),
+            [End::Fin, End::Fin]
+        );
     }
 }
 

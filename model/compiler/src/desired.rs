@@ -13,7 +13,7 @@ use guideway_status::backend_traffic;
 
 use crate::record::{PoolRecord, Ramp, WeightedList, endpoints};
 pub use crate::share::Candidates;
-use crate::share::{Share, StandbyEndpoints, shares};
+use crate::share::{Share, StandbyEndpoints, kept_endpoints, shares};
 use crate::steering::Steering;
 use crate::view::CompilerView;
 
@@ -43,6 +43,8 @@ pub struct ClientAffinity {
     group: Option<String>,
     /// The setting of each standby endpoint.
     failback: BTreeMap<SocketAddr, Failback>,
+    /// The draining endpoints that keep their clients.
+    kept: BTreeSet<SocketAddr>,
 }
 
 impl ClientAffinity {
@@ -61,15 +63,18 @@ impl ClientAffinity {
                 failback.entry(address).or_insert(share.standby.settings.failback);
             }
         }
-        ClientAffinity { group, failback }
+        let kept = kept_endpoints(state, shares);
+        ClientAffinity { group, failback, kept }
     }
 
     /// The group, and the endpoints for which `Pool::keeps_clients` holds in the compiled pool.
     pub fn eligible(self, record: &PoolRecord) -> (Option<String>, BTreeSet<SocketAddr>) {
-        let standby = self.failback.into_iter().filter_map(|(address, failback)| {
-            (failback == Failback::Keep && record.health.down.binary_search(&address).is_err()).then_some(address)
-        });
-        let all = endpoints(record.wanted()).chain(standby);
+        let standby = (self.failback.into_iter())
+            .filter_map(|(address, failback)| (failback == Failback::Keep).then_some(address));
+        let others = standby
+            .chain(self.kept)
+            .filter(|address| record.health.down.binary_search(address).is_err());
+        let all = endpoints(record.wanted()).chain(others);
         (
             self.group,
             all.filter(|address| record.health.masked.binary_search(address).is_err())

@@ -10,14 +10,14 @@ use guideway_resources::kind::Kind;
 use guideway_resources::object::ObjectKey;
 use guideway_resources::resource::{AnyRoute, UdpBalancing};
 use guideway_resources::sealing::Sealer;
-use guideway_resources::settings::{Affinity, Algorithm};
+use guideway_resources::settings::{Affinity, AffinityKind, Algorithm};
 use guideway_status::backend_traffic;
 
 use crate::cache::CompiledPool;
 use crate::desired::affinity;
 use crate::group::{by_server, group_of};
 use crate::record::{PoolRecord, WeightedList, names};
-use crate::share::{Share, shares};
+use crate::share::{Share, kept_endpoints, shares};
 use crate::tables::SharedTables;
 use crate::view::CompilerView;
 
@@ -77,6 +77,13 @@ impl PoolBuilder<'_> {
         } else {
             affinity(self.state, route)
         };
+        if pool.affinity.kind != AffinityKind::FiveTuple {
+            let kept = kept_endpoints(self.state, &shares)
+                .into_iter()
+                .filter_map(|address| pool.entry(address));
+            let kept = kept.filter(|entry| pool.endpoint_phase(*entry) == Some(EndpointPhase::Draining));
+            pool.kept = Vec::from_iter(BTreeSet::from_iter(kept));
+        }
         pool.quic = backend_traffic::of_rule(self.state, route).and_then(|policy| policy.spec.affinity.quic_settings());
         pool.balancing = balancing;
         pool.standby = standby;

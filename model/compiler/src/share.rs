@@ -14,8 +14,10 @@ use guideway_resources::kind::Kind;
 use guideway_resources::level;
 use guideway_resources::meta::ObjectMeta;
 use guideway_resources::name::Name;
-use guideway_resources::probe::{Exclusion, SecretScope};
-use guideway_resources::resource::{AnyRoute, Backend, BackendRef, BackendStandby, Failback, HealthCheck, StandbyMode};
+use guideway_resources::probe::{Exclusion, Passive, SecretScope};
+use guideway_resources::resource::{
+    AnyRoute, Backend, BackendRef, BackendStandby, Failback, HealthCheck, PassiveHealthCheck, StandbyMode,
+};
 use guideway_resources::sealing::Sealer;
 use guideway_resources::settings::ProxyVersion;
 use guideway_status::backend_ref::{Referent, resolve};
@@ -97,7 +99,26 @@ pub(crate) fn shares(
     shares
 }
 
+/// The draining endpoints that keep their clients under client-IP affinity. An election allows no such exception.
+pub(crate) fn kept_endpoints(state: &dyn CompilerView, shares: &[Share]) -> BTreeSet<SocketAddr> {
+    let unelected = shares
+        .iter()
+        .filter(|share| !share.has_quorum && share.candidates.is_none());
+    let draining = unelected.flat_map(|share| share.draining.iter().copied());
+    draining.filter(|address| state.keeps_affinity(*address)).collect()
+}
+
 impl Share {
+    /// Gives UDP endpoints that nothing checks a passive check, because their clients cannot tell that one is gone.
+    fn add_implicit_check(&mut self, panic_threshold: Option<u8>) {
+        if self.upstream.passive.is_none() && !self.upstream.has_active_check() {
+            Arc::make_mut(&mut self.upstream).passive = Some(Arc::new(Passive {
+                is_implicit: true,
+                ..PassiveHealthCheck::default().settings(panic_threshold)
+            }));
+        }
+    }
+
     fn apply_endpoint_settings(&mut self, state: &dyn CompilerView, backend: &Backend, panic_threshold: Option<u8>) {
         for endpoint in &backend.spec.endpoints {
             let passive = endpoint.health_check.as_ref().and_then(|check| check.passive.as_ref());
@@ -228,6 +249,9 @@ fn share(
         deposed: Vec::new(),
         candidates: None,
     };
+    if route.kind == Kind::UdpRoute && state.level() >= level::UDP_EJECTION {
+        share.add_implicit_check(health.and_then(|health| health.panic_threshold));
+    }
     let mut elected = None;
     if let Referent::Backend(backend, _) = referent {
         share.apply_endpoint_settings(state, backend, health.and_then(|health| health.panic_threshold));

@@ -9,5 +9,5 @@ mod error_monitor;
 mod planner;
 mod verdict;
 
-pub use self::count::{Closes, NodeCount, idlest};
+pub use self::count::{CloseOrder, Closes, NodeCount, first_to_close, idlest};
 pub use self::planner::{Planner, ROUND, Step};

@@ -114,6 +114,8 @@ pub enum Cause {
     PortBlocked,
     /// A forwarded route has open connections in the proxy, which would not survive their node. This is no failure.
     ProxiedConnections,
+    /// The node's passive health check has ejected endpoints. It is not in [`Cause::ALL`]; see [`Finding::of_ejected`].
+    EndpointsEjected,
 }
 
 /// The denominator of a [`Cause`]'s failure ratio.
@@ -186,6 +188,7 @@ impl Cause {
             Cause::Flooded => level::TENANT_ISOLATION,
             Cause::PortBlocked => level::REPORTS,
             Cause::ProxiedConnections => level::SURVIVAL_COUNTS,
+            Cause::EndpointsEjected => level::UDP_EJECTION,
             Cause::ProxyFallback | Cause::ProbePending | Cause::ReturnPathNotConfigured => level::AUTO_FORWARDING,
             _ if self.is_of_kernel_forwarding() => level::KERNEL_FORWARDING,
             _ => level::DIAGNOSED,
@@ -267,6 +270,7 @@ impl Cause {
             Cause::ReturnPathNotConfigured => "ReturnPathNotConfigured",
             Cause::PortBlocked => "PortBlocked",
             Cause::ProxiedConnections => "ProxiedConnections",
+            Cause::EndpointsEjected => "EndpointsEjected",
         }
     }
 
@@ -326,6 +330,7 @@ impl Cause {
             | Cause::ProbePending
             | Cause::PortBlocked
             | Cause::ProxiedConnections
+            | Cause::EndpointsEjected
             | Cause::Flooded => Basis::Sessions,
         }
     }
@@ -350,6 +355,7 @@ impl Cause {
             | Cause::ProbePending
             | Cause::PortBlocked
             | Cause::ProxiedConnections
+            | Cause::EndpointsEjected
             | Cause::Flooded => 0,
             Cause::NoReplies
             | Cause::ClientsDenied
@@ -451,12 +457,38 @@ pub struct Finding {
     pub detail: Option<String>,
 }
 
+impl Finding {
+    /// The most endpoints that a finding names.
+    const NAMED: usize = 16;
+
+    /// The finding for these ejected endpoints among `of`. Its detail lists them.
+    pub fn of_ejected(endpoints: &[SocketAddr], of: usize) -> Finding {
+        let named = Vec::from_iter(endpoints.iter().take(Finding::NAMED).map(ToString::to_string));
+        Finding {
+            cause: Cause::EndpointsEjected,
+            seen: endpoints.len() as u64,
+            of: of as u64,
+            seconds: 0,
+            endpoint: None,
+            detail: Some(named.join(", ")),
+        }
+    }
+
+    /// The endpoints that a finding of [`Finding::of_ejected`] names; none for another cause.
+    pub fn ejected(&self) -> impl Iterator<Item = SocketAddr> {
+        let list = self.detail.iter().filter(|_| self.cause == Cause::EndpointsEjected);
+        list.flat_map(|list| list.split(", "))
+            .filter_map(|endpoint| endpoint.parse().ok())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     /// Reasons that the data plane does not count.
-    const WITHOUT_TRAFFIC: [&str; 17] = [
+    const WITHOUT_TRAFFIC: [&str; 18] = [
+        "EndpointsEjected",
         "EndpointNotAllowed",
         "EndpointsDown",
         "ForwardingNotSupported",

@@ -168,6 +168,16 @@ impl Pins {
     /// Counts the UDP flows pinned to these endpoints, by the node with the winning hold.
     #[doc(hidden)]
     pub fn flows_to(&self, endpoints: &BTreeSet<SocketAddr>) -> BTreeMap<NodeId, u64> {
+        self.count_to(endpoints, false)
+    }
+
+    /// Counts the clients that affinity pins to these endpoints, once for each pool, by the node with the winning hold.
+    #[doc(hidden)]
+    pub fn clients_to(&self, endpoints: &BTreeSet<SocketAddr>) -> BTreeMap<NodeId, u64> {
+        self.count_to(endpoints, true)
+    }
+
+    fn count_to(&self, endpoints: &BTreeSet<SocketAddr>, wants_clients: bool) -> BTreeMap<NodeId, u64> {
         let mut flows = BTreeMap::new();
         for (&(pool, holder), hold_map) in &self.hold_maps {
             let numbers = endpoints
@@ -177,9 +187,10 @@ impl Pins {
             if numbers.is_empty() {
                 continue;
             }
-            // Client-IP keys sort last. Skip them, since there may be a million.
+            // Client-IP keys sort last. A count of flows skips them, since there may be a million.
             let has_port = |flow: &FlowKey| flow.parts().is_some_and(|parts| parts.client_port.is_some());
-            for (&flow, held) in hold_map.iter().take_while(|(flow, _)| has_port(flow)) {
+            let holds = hold_map.iter().take_while(|(flow, _)| wants_clients || has_port(flow));
+            for (&flow, held) in holds.filter(|(flow, _)| flow.is_client_ip() == wants_clients) {
                 let endpoint = held.endpoint;
                 if numbers.contains(&endpoint) && self.first(&PinKey { pool, flow }) == Some(held) {
                     *flows.entry(holder.node).or_default() += 1;

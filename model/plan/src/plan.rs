@@ -219,6 +219,16 @@ impl ListenerService {
         }
     }
 
+    /// The same, each with the name of its listener.
+    pub fn named_routes(&self) -> Vec<(&ListenerName, &Route)> {
+        match self {
+            ListenerService::Opaque(listener) => listener.route.iter().map(|route| (&listener.name, route)).collect(),
+            ListenerService::Tls(port) => (port.listeners.iter())
+                .flat_map(|listener| listener.routes.iter().map(|(_, route)| (&listener.name, route)))
+                .collect(),
+        }
+    }
+
     /// All routes that serve traffic on this socket group, mutably.
     pub fn routes_mut(&mut self) -> Vec<&mut Route> {
         match self {

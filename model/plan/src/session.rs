@@ -142,6 +142,10 @@ pub struct SessionRow {
     /// The handover to the kernel; `None` if the session keeps the mode in which it began.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub handover: Option<Handover>,
+    /// Whether it is a TCP connection on which no request waits: the endpoint has sent the last data, or the client has sent none.
+    /// It is false with DirectReturn.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_answered: bool,
 }
 
 /// Kernel statistics of a TCP connection (`TCP_INFO`, tcp(7)).

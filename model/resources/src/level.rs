@@ -54,6 +54,10 @@ pub const REPORTS: u32 = 9;
 pub const WRITER_GROUPS: u32 = 10;
 /// Introduced the cause ProxiedConnections, and the counts of unconfirmed sessions and reset connections in a move's report.
 pub const SURVIVAL_COUNTS: u32 = 10;
+/// Introduced `closeIdleAfter` and `affinity` in a Drain, and its counts of idle sessions and kept clients.
+pub const GENTLE_DRAINS: u32 = 10;
+/// Introduced the default passive check of UDP routes, the cause EndpointsEjected, and the NTP health check.
+pub const UDP_EJECTION: u32 = 10;
 /// Introduced OIDCProviders.
 pub const SINGLE_SIGN_ON: u32 = 8;
 /// Introduced `singleWriter` in a Backend, the Galera health check, and the exclusion of endpoints that a quorum has not elected.

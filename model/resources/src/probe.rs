@@ -79,6 +79,7 @@ impl Check {
             | Probe::Udp(_)
             | Probe::Dns(_)
             | Probe::Quic
+            | Probe::Ntp
             | Probe::Tls(_)
             | Probe::MySql
             | Probe::Galera
@@ -116,6 +117,8 @@ pub enum Probe {
     Quic,
     /// Logs in to a Galera server, and asks for its state.
     Galera,
+    /// Asks an NTP server for the time (RFC 5905).
+    Ntp,
 }
 
 impl Probe {
@@ -129,6 +132,7 @@ impl Probe {
             Probe::Udp(_) => "UDP",
             Probe::Dns(_) => "DNS",
             Probe::Quic => "QUIC",
+            Probe::Ntp => "NTP",
             Probe::Tls(_) => "TLS",
             Probe::MySql => "MySQL",
             Probe::Galera => "Galera",
@@ -255,7 +259,7 @@ impl CheckTarget {
     pub fn tcp_targets(&self) -> Vec<SocketAddr> {
         let target = self.target();
         let mut targets = match &self.check.probe {
-            Probe::Udp(_) | Probe::Dns(_) | Probe::Quic | Probe::Sessions | Probe::Agent => Vec::new(),
+            Probe::Udp(_) | Probe::Dns(_) | Probe::Quic | Probe::Ntp | Probe::Sessions | Probe::Agent => Vec::new(),
             Probe::Tcp(_) | Probe::Http(_) | Probe::Tls(_) | Probe::MySql | Probe::Galera | Probe::Grpc(_) => {
                 vec![target]
             }
@@ -289,4 +293,6 @@ pub struct Passive {
     pub most_percent: u8,
     /// Whether only failed connects count.
     pub ignores_resets: bool,
+    /// Whether no object asks for it: a UDP route without any health check has it.
+    pub is_implicit: bool,
 }

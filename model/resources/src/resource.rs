@@ -85,8 +85,8 @@ pub use self::client_traffic_policy::{
 };
 pub use self::config_map::ConfigMap;
 pub use self::drain::{
-    AtDeadline, Drain, DrainBackend, DrainEndpoint, DrainNode, DrainPace, DrainPhase, DrainRemaining, DrainSpec,
-    DrainStatus, DrainTarget, DrainUdp, Drained,
+    AtDeadline, Drain, DrainAffinity, DrainBackend, DrainDetails, DrainEndpoint, DrainNode, DrainPace, DrainPhase,
+    DrainRemaining, DrainSpec, DrainStatus, DrainTarget, DrainUdp, Drained,
 };
 pub use self::endpoint_slice::{
     AddressType, EndpointConditions, EndpointHints, EndpointPort, EndpointSlice, ForNode, ForZone, SliceEndpoint,

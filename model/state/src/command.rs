@@ -206,6 +206,9 @@ pub enum Command {
         uid: Uid,
         /// Sessions left on each node.
         remaining: BTreeMap<NodeId, u64>,
+        /// What else is known of those nodes, where it is not all zero. Needs cluster level 10.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        details: BTreeMap<NodeId, guideway_resources::resource::DrainDetails>,
     },
     /// The leader's report for a running Rebalance, which also sets its steering. Needs cluster level 8.
     ReportRebalance {

@@ -309,17 +309,7 @@ fn endpoints(pool: &Pool) -> impl Iterator<Item = (SocketAddr, EndpointPhase)> {
 /// Every route of every listener, with the listener's socket.
 fn served_routes(plan: &Plan) -> impl Iterator<Item = (SocketKey, &ListenerName, &guideway_plan::plan::Route)> {
     plan.listeners.iter().flat_map(|listener| {
-        let found: Vec<_> = match &listener.service {
-            ListenerService::Opaque(opaque) => opaque.route.iter().map(|route| (&opaque.name, route)).collect(),
-            ListenerService::Tls(port) => {
-                let listeners = port.listeners.iter();
-                let routes = listeners.flat_map(|listener| {
-                    let routes = listener.routes.iter();
-                    routes.map(|(_, route)| (&listener.name, route))
-                });
-                routes.collect()
-            }
-        };
+        let found = listener.service.named_routes();
         found.into_iter().map(|(name, route)| (listener.socket, name, route))
     })
 }

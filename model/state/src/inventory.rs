@@ -8,6 +8,7 @@ use guideway_plan::node::Protocol;
 use guideway_plan::plan::{EndpointPhase, Entry, ListenerName, ListenerService, Plan, Route, TlsPort};
 use guideway_plan::traffic::{Key, RouteName};
 use guideway_resources::kind::Kind;
+use guideway_resources::name::Name;
 use guideway_status::view::StateView;
 
 use crate::serving::{self, Problems};
@@ -107,7 +108,15 @@ pub fn inventory_with(state: &State, plan: Option<&Plan>, problems: &Problems) -
                 .extend(down.map(|watched| (watched.endpoint, Availability::Down)));
         }
     }
-    for (name, facts) in routes {
+    for (name, mut facts) in routes {
+        let ejected = state.ejected_endpoints(&Name::new(&name.namespace, &name.name).key(facts.kind));
+        for (_, availability) in facts
+            .endpoints
+            .iter_mut()
+            .filter(|(address, _)| ejected.contains_key(address))
+        {
+            *availability = Availability::Down;
+        }
         facts.add_to(name, &mut items);
     }
     for (key, found) in problems {

@@ -360,6 +360,7 @@ mod tests {
                 before: UnixMillis(1_700_000_000_000),
             },
             Command::ReportDrain {
+                details: Default::default(),
                 name: "d".to_owned(),
                 uid: Uid("uid".to_owned()),
                 remaining: BTreeMap::from([(node, 12)]),

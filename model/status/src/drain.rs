@@ -4,7 +4,7 @@ use guideway_resources::kind::Kind;
 use guideway_resources::level;
 use guideway_resources::meta::{Timestamp, UnixMillis};
 use guideway_resources::name::Name;
-use guideway_resources::resource::{AtDeadline, Drain, DrainPhase, DrainStatus, Drained};
+use guideway_resources::resource::{AtDeadline, Drain, DrainAffinity, DrainDetails, DrainPhase, DrainStatus, Drained};
 
 use crate::condition::{ACCEPTED, DRAINED, Derived, Stamp, enumerate, merge};
 use crate::view::StateView;
@@ -36,7 +36,7 @@ pub fn derive(state: &dyn StateView, drain: &Drain, stamp: Stamp) -> DrainStatus
 pub fn phase(drain: &Drain, now: UnixMillis) -> DrainPhase {
     let passed = drain.deadline().is_some_and(|deadline| deadline <= now);
     match (drain.remaining(), passed, drain.spec.at_deadline) {
-        (Some(0), _, _) => DrainPhase::Drained,
+        (Some(0), _, _) if passed || drain.details().kept_clients == 0 => DrainPhase::Drained,
         (_, true, AtDeadline::Close) => DrainPhase::Closing,
         (_, true, AtDeadline::Keep) => DrainPhase::Kept,
         (_, false, _) => DrainPhase::Draining,
@@ -64,6 +64,9 @@ fn accepted(state: &dyn StateView, drain: &Drain) -> Derived {
         Some(message) => not_found(message),
         None => {
             let message = match target {
+                Drained::Endpoint(_) | Drained::Backend { .. } if drain.spec.affinity == DrainAffinity::Keep => {
+                    format!("{target} takes no new clients")
+                }
                 Drained::Endpoint(_) => format!("{target} takes no new sessions"),
                 Drained::Backend { .. } => format!("the endpoints of {target} take no new sessions"),
                 Drained::Node(_) if state.level() >= level::FLOATING_ADDRESSES => format!(
@@ -136,6 +139,11 @@ fn drained(state: &dyn StateView, drain: &Drain, phase: DrainPhase) -> Derived {
     match phase {
         DrainPhase::Drained => Derived::holds(DRAINED, "Drained", "no session is left"),
         DrainPhase::Draining if drain.remaining().is_none() => Derived::unknown(DRAINED, "Pending", left()),
+        DrainPhase::Draining if state.level() >= level::GENTLE_DRAINS => {
+            let sessions = (drain.remaining() != Some(0)).then(left);
+            let parts = Vec::from_iter(sessions.into_iter().chain(awaited(drain)));
+            Derived::fails(DRAINED, "Draining", parts.join("; "))
+        }
         DrainPhase::Draining => Derived::fails(DRAINED, "Draining", left()),
         DrainPhase::Closing => {
             let pace = drain.spec.pace.sessions_per_second;
@@ -154,4 +162,32 @@ fn drained(state: &dyn StateView, drain: &Drain, phase: DrainPhase) -> Derived {
             Derived::fails(DRAINED, "Kept", message)
         }
     }
+}
+
+/// What a Drain waits for, each with the setting that would end it. `guideway drain` replaces the settings with its flags.
+fn awaited(drain: &Drain) -> impl Iterator<Item = String> {
+    let (spec, DrainDetails { idle, kept_clients }) = (&drain.spec, drain.details());
+    let busy = drain.remaining().unwrap_or(0).saturating_sub(idle);
+    let closes = spec.deadline.is_some() && spec.at_deadline == AtDeadline::Close;
+    let at_deadline = |has_it: bool, otherwise| if has_it { "until the deadline" } else { otherwise };
+    let of_idle = match spec.close_idle_after {
+        Some(_) => "being closed",
+        None => "spec.closeIdleAfter would close them",
+    };
+    [
+        (
+            busy,
+            "busy",
+            at_deadline(closes, "spec.deadline with atDeadline: Close would cut them"),
+        ),
+        (idle, "idle", of_idle),
+        (
+            kept_clients,
+            "kept by affinity",
+            at_deadline(spec.deadline.is_some(), "spec.affinity: Move would move these clients"),
+        ),
+    ]
+    .into_iter()
+    .filter(|(count, ..)| *count > 0)
+    .map(|(count, what, remedy)| format!("{count} {what} ({remedy})"))
 }

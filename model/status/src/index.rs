@@ -52,6 +52,8 @@ pub struct DrainEffect {
     pub rebalances_flows: bool,
     /// Whether the Drain is closing sessions or complete, so that flows may no longer fail over to the endpoint.
     pub closes: bool,
+    /// Whether clients with affinity for the endpoint still open sessions there.
+    pub keeps_clients: bool,
 }
 
 /// Where one route is attached.

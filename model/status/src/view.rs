@@ -221,4 +221,10 @@ pub trait StateView {
         let mut drain_effects = self.index().drained.of(&endpoint);
         drain_effects.any(|drain_effect| drain_effect.closes)
     }
+
+    /// Whether an endpoint has Drains, and all of them let it keep its clients.
+    fn keeps_affinity(&self, endpoint: SocketAddr) -> bool {
+        let mut drain_effects = self.index().drained.of(&endpoint).peekable();
+        drain_effects.peek().is_some() && drain_effects.all(|drain_effect| drain_effect.keeps_clients)
+    }
 }

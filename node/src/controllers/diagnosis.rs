@@ -8,6 +8,7 @@
 
 mod blocked_clients;
 mod detector;
+mod ejected;
 mod kernel;
 mod proxied;
 
@@ -92,11 +93,15 @@ impl Diagnosis {
                 finding(Cause::PortBlocked, detail),
             )
         });
+        let plan =
+            (self.data_path.plan()).filter(|_| self.data_path.state().level() >= Cause::EndpointsEjected.level());
+        let ejected = plan.map(|plan| ejected::findings(&plan, &self.data_plane.ejections()));
         let loops = self.loops.borrow().findings();
         for (subject, finding) in loops
             .into_iter()
             .chain(handovers)
             .chain(dropped.into_iter().flatten())
+            .chain(ejected.into_iter().flatten())
             .chain(blocked)
         {
             let known = found.entry(subject).or_default();

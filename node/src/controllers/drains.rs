@@ -1,9 +1,10 @@
-//! Executes Drains on this node: closes sessions after a deadline, and gives up readiness and leadership while the node
-//! itself is draining.
+//! Executes Drains on this node: closes sessions when they are idle or after a deadline, and gives up readiness and leadership while
+//! the node itself is draining.
 //!
 //! One task follows the Drain objects in the latest state, so a new leader, a restart and a deleted Drain need no
 //! special handling. It ends on the stop signal.
 
+mod candidates;
 mod closing;
 mod random;
 mod work;
@@ -12,15 +13,15 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use guideway_consensus::{Consensus, TransferError};
-use guideway_dataplane::CloseReason;
+use guideway_dataplane::{CloseReason, DataPlane};
 use guideway_model::Incarnation;
 use guideway_model::meta::Uid;
 use guideway_model::node::Role;
-use guideway_model::session::LocalSessionId;
 use guideway_model::state::Applied;
 use guideway_system::text::duration;
 use tokio::sync::watch;
 
+use self::candidates::{Candidate, Candidates};
 use self::closing::{Closing, Step};
 use self::work::{Selector, Work};
 use crate::controllers::node_name::node_name;
@@ -31,12 +32,25 @@ use crate::telemetry::readiness::Readiness;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause between checks while the plan is behind a deadline.
 const PLAN_INTERVAL: Duration = Duration::from_millis(20);
+/// The pause between scans of the sessions. It is `closeIdleAfter` within these bounds, so that a pool's short pauses are noticed.
+const MIN_SCAN_INTERVAL: Duration = Duration::from_millis(20);
+const MAX_SCAN_INTERVAL: Duration = Duration::from_secs(1);
+/// On a node with many sessions the pause is longer: this many times what a scan takes.
+const SCAN_PAUSES: u32 = 5;
 
 pub(crate) struct DrainTask {
     pub(crate) consensus: Consensus,
     pub(crate) incarnation: Incarnation,
     pub(crate) data_path: DataPath,
     pub(crate) readiness: Readiness,
+}
+
+/// One Drain's progress on this node, before its deadline or after.
+struct Progress {
+    /// The log index at which that began.
+    index: u64,
+    closing: Closing,
+    candidates: Candidates,
 }
 
 impl DrainTask {
@@ -76,24 +90,24 @@ impl DrainTask {
 
     async fn close_sessions(&self) {
         let mut applied = self.consensus.watch();
-        let mut in_flight: BTreeMap<Uid, Closing> = BTreeMap::new();
-        // The log index at which each deadline was seen to have passed.
-        let mut passed: BTreeMap<Uid, u64> = BTreeMap::new();
+        let mut in_flight: BTreeMap<(Uid, bool), Progress> = BTreeMap::new();
         loop {
             let Applied { index, state, .. } = applied.borrow_and_update().clone();
             let works = work::works(&state, self.consensus.node_id());
-            passed.retain(|uid, _| works.iter().any(|work| work.uid == *uid));
-            in_flight.retain(|uid, _| works.iter().any(|work| work.uid == *uid));
+            in_flight.retain(|(uid, closes_all), _| {
+                works
+                    .iter()
+                    .any(|work| (&work.uid, work.closes_all) == (uid, *closes_all))
+            });
             let mut wake = Instant::now() + POLL_INTERVAL;
             for work in &works {
-                // Under an older plan, the next datagram of a closed flow would follow its pin back to the endpoint.
-                if self.data_path.planned() < *passed.entry(work.uid.clone()).or_insert(index) {
-                    wake = wake.min(Instant::now() + PLAN_INTERVAL);
-                    continue;
-                }
-                let closing = in_flight.entry(work.uid.clone());
-                let closing = closing.or_insert_with(|| self.begin(work));
-                wake = wake.min(self.step(closing, work).await);
+                let progress = in_flight.entry((work.uid.clone(), work.closes_all));
+                let progress = progress.or_insert_with(|| self.begin(work, index));
+                // Under an older plan, the client of a closed session would come back to the endpoint.
+                wake = wake.min(match self.data_path.planned() < progress.index {
+                    true => Instant::now() + PLAN_INTERVAL,
+                    false => self.step(progress, work).await,
+                });
             }
             tokio::select! {
                 changed = applied.changed() => if changed.is_err() { return },
@@ -102,45 +116,60 @@ impl DrainTask {
         }
     }
 
-    fn begin(&self, work: &Work) -> Closing {
-        tracing::info!(
-            drain = work.name,
-            interval = %duration::format(work.pace.interval),
-            "drain deadline reached; closing the remaining sessions"
-        );
-        Closing::new(self.incarnation.0, Instant::now())
-    }
-
-    /// Runs the step that is due, and returns when to call again.
-    async fn step(&self, closing: &mut Closing, work: &Work) -> Instant {
-        match closing.next_step(work.pace, Instant::now()) {
-            Step::Wait(until) => until,
-            Step::Scan => {
-                let found = self.find(work.selector.clone()).await;
-                closing.found(found, Instant::now());
-                Instant::now()
-            }
-            Step::Close(sessions) => {
-                let close = move |data_plane: &guideway_dataplane::DataPlane| {
-                    data_plane.close_sessions(&sessions, CloseReason::Drained)
-                };
-                self.data_path.block_on_sessions(close).await;
-                Instant::now()
-            }
+    fn begin(&self, work: &Work, index: u64) -> Progress {
+        let (drain, interval) = (&work.name, duration::format(work.pace.interval));
+        match work.closes_all {
+            true => tracing::info!(drain, %interval, "drain deadline reached; closing the remaining sessions"),
+            false => tracing::info!(drain, %interval, "closing the idle sessions of a drain"),
+        }
+        Progress {
+            index,
+            closing: Closing::new(self.incarnation.0, Instant::now()),
+            candidates: Candidates::default(),
         }
     }
 
-    async fn find(&self, selector: Selector) -> Vec<LocalSessionId> {
-        let find = move |data_plane: &guideway_dataplane::DataPlane| {
+    /// Runs the step that is due, and returns when to call again.
+    async fn step(&self, progress: &mut Progress, work: &Work) -> Instant {
+        let start = Instant::now();
+        match progress.closing.next_step(work.pace, start) {
+            Step::Wait(until) => return until,
+            Step::Scan => {
+                let found = self.find(work.selector.clone()).await;
+                let selected = progress.candidates.select(found, work, start);
+                let interval = (work.min_idle.unwrap_or(MAX_SCAN_INTERVAL)).clamp(MIN_SCAN_INTERVAL, MAX_SCAN_INTERVAL);
+                let pause = interval.max(start.elapsed() * SCAN_PAUSES);
+                progress.closing.found(selected, Instant::now() + pause);
+            }
+            Step::Close(sessions) => {
+                let (min_idle, closes_all) = (work.min_idle, work.closes_all);
+                let close = move |data_plane: &DataPlane| close(data_plane, &sessions, min_idle, closes_all);
+                progress
+                    .closing
+                    .missed(self.data_path.block_on_sessions(close).await.unwrap_or(0));
+            }
+        }
+        Instant::now()
+    }
+
+    async fn find(&self, selector: Selector) -> Vec<Candidate> {
+        let find = move |data_plane: &DataPlane| {
             let mut found = Vec::new();
             // The next scan finds the sessions of a worker that timed out.
-            data_plane.visit_sessions(|row| {
-                if selector.matches(&row) {
-                    found.push(row.id);
-                }
-            });
+            data_plane.visit_sessions(|row| found.extend(selector.matches(&row).then(|| Candidate::of(&row))));
             found
         };
         self.data_path.block_on_sessions(find).await.unwrap_or_default()
     }
+}
+
+/// Closes the idle sessions with a FIN, and with `closes_all` resets the others. Returns how many it did not close.
+fn close(data_plane: &DataPlane, sessions: &[Candidate], min_idle: Option<Duration>, closes_all: bool) -> usize {
+    let idle = Vec::from_iter(sessions.iter().filter_map(|session| session.as_idle(min_idle)));
+    let mut closed = data_plane.close_idle_sessions(&idle, CloseReason::Drained).found;
+    if closes_all {
+        let ids = Vec::from_iter(sessions.iter().map(|session| session.id));
+        closed += data_plane.close_sessions(&ids, CloseReason::Drained).found;
+    }
+    sessions.len().saturating_sub(closed)
 }

@@ -130,7 +130,9 @@ impl LeaderTask {
             };
             let request = RpcRequest::Count { endpoints };
             let results = self.rpc.call_all(&request, |response| match response {
-                RpcResponse::Count { all, at } => Some(Counted {
+                RpcResponse::Count { all, at, idle_at, idle } => Some(Counted {
+                    idle: idle.unwrap_or(0),
+                    idle_at: idle_at.into_iter().collect(),
                     all,
                     at: at.into_iter().collect(),
                 }),
@@ -138,7 +140,7 @@ impl LeaderTask {
             });
             let counted = results.await.responses.into_iter().collect();
             let state = applied.borrow().state.clone();
-            for report in reports::reports(&state, &counted) {
+            for report in reports::reports(&state, &counted, self.consensus.time()) {
                 self.propose(report).await;
             }
         }

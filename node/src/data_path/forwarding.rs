@@ -11,7 +11,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use guideway_dataplane::{CloseReason, DataPlane, ExternalReporter, ExternalSessions, Tracer};
+use guideway_dataplane::{CloseReason, DataPlane, ExternalReporter, ExternalSessions, IdleSession, Tracer};
 use guideway_forwarding::{Forwarder, Reason, support};
 use guideway_model::Plan;
 use guideway_model::diagnosis::{Counts, Subject};
@@ -309,15 +309,22 @@ impl ExternalSessions for Forwarding {
     }
 
     fn close(&self, id: LocalSessionId, reason: CloseReason) -> bool {
-        let reason = match reason {
-            CloseReason::ClientRst => Reason::ClientRst,
-            CloseReason::BackendRst => Reason::BackendRst,
-            CloseReason::Drained => Reason::Drained,
-            CloseReason::EndpointDown => Reason::EndpointDown,
-            CloseReason::Banned => Reason::Banned,
-            CloseReason::Rebalanced => Reason::Rebalanced,
-            _ => Reason::Killed,
-        };
-        self.forwarder.close_session(id, reason)
+        self.forwarder.close_session(id, forwarded_reason(reason))
+    }
+
+    fn close_idle(&self, session: &IdleSession, reason: CloseReason) -> bool {
+        self.forwarder.close_idle_session(session, forwarded_reason(reason))
+    }
+}
+
+fn forwarded_reason(reason: CloseReason) -> Reason {
+    match reason {
+        CloseReason::ClientRst => Reason::ClientRst,
+        CloseReason::BackendRst => Reason::BackendRst,
+        CloseReason::Drained => Reason::Drained,
+        CloseReason::EndpointDown => Reason::EndpointDown,
+        CloseReason::Banned => Reason::Banned,
+        CloseReason::Rebalanced => Reason::Rebalanced,
+        _ => Reason::Killed,
     }
 }

@@ -2,13 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use guideway_dataplane::{CloseReason, DataPlane};
-use guideway_duties::rebalance::{Closes, NodeCount, ROUND, idlest};
+use guideway_duties::rebalance::{CloseOrder, Closes, NodeCount, ROUND, first_to_close};
 use guideway_model::meta::Uid;
 use guideway_model::node::Protocol;
-use guideway_model::plan::{ListenerName, ListenerService, Route};
+use guideway_model::plan::ListenerName;
 use guideway_model::session::{LocalSessionId, SessionState};
 use guideway_model::traffic::{Key, RouteName, StatsQuery};
 use guideway_model::{ObjectKey, Plan};
@@ -43,8 +42,8 @@ pub(super) fn count(data_path: &DataPath, data_plane: &DataPlane, route: &Object
         closed_by_endpoints_per_minute: per_minute(stats.rates.sessions * closing_share),
         ..NodeCount::default()
     };
-    visit(data_path, data_plane, route, |endpoint, idle, _| {
-        count.add(endpoint, idle)
+    visit(data_path, data_plane, route, |endpoint, order, _| {
+        count.add_ordered(endpoint, order)
     })?;
     Some(count)
 }
@@ -72,12 +71,12 @@ pub(super) async fn close(data_path: DataPath, rebalance: &Uid, closes: Closes) 
     };
     let select = move |data_plane: &DataPlane| {
         let mut connections = Vec::new();
-        visit(&handle, data_plane, &key, |endpoint, idle, id| {
+        visit(&handle, data_plane, &key, |endpoint, order, id| {
             if closes.contains_key(&endpoint) {
-                connections.push((endpoint, idle, id));
+                connections.push((endpoint, order, id));
             }
         })?;
-        Some(idlest(connections, closes))
+        Some(first_to_close(connections, closes))
     };
     let selected = data_path.block_on_sessions(select).await.flatten().unwrap_or_default();
     let size = selected.len().div_ceil(BATCHES as usize).max(1);
@@ -95,12 +94,12 @@ pub(super) async fn close(data_path: DataPath, rebalance: &Uid, closes: Closes) 
     closed
 }
 
-/// Visits the endpoint, idle time and ID of the route's established connections in every forwarding mode. `None` if a worker timed out.
+/// Visits the endpoint, close order and ID of the route's established connections in every forwarding mode. `None` if a worker timed out.
 fn visit(
     data_path: &DataPath,
     data_plane: &DataPlane,
     route: &ObjectKey,
-    mut visitor: impl FnMut(SocketAddr, Duration, LocalSessionId),
+    mut visitor: impl FnMut(SocketAddr, CloseOrder, LocalSessionId),
 ) -> Option<()> {
     let (state, plan) = (data_path.state(), data_path.plan()?);
     let listeners = state.get(route).map(|object| listeners_of(&plan, &object.meta().uid));
@@ -115,7 +114,7 @@ fn visit(
             && *row.route == *name
             && listeners.contains(&*row.listener)
         {
-            visitor(endpoint, row.idle, row.id);
+            visitor(endpoint, CloseOrder::of(&row), row.id);
         }
     });
     (silent == 0).then_some(())
@@ -124,17 +123,10 @@ fn visit(
 /// The listeners that serve a route. They tell a TCPRoute from a TLSRoute of the same name, and leave out the connections of former
 /// listeners, whose clients could not reconnect.
 fn listeners_of<'a>(plan: &'a Plan, route: &Uid) -> BTreeSet<&'a ListenerName> {
-    let is_it = |served: &Route| served.pool.id.route == *route;
-    let mut names = BTreeSet::new();
-    for listener in &plan.listeners {
-        match &listener.service {
-            ListenerService::Opaque(opaque) => names.extend(opaque.route.iter().any(is_it).then_some(&opaque.name)),
-            ListenerService::Tls(port) => {
-                let listeners = port.listeners.iter();
-                let serving = listeners.filter(|listener| listener.routes.iter().any(|(_, served)| is_it(served)));
-                names.extend(serving.map(|listener| &listener.name));
-            }
-        }
-    }
-    names
+    let all = plan
+        .listeners
+        .iter()
+        .flat_map(|listener| listener.service.named_routes());
+    all.filter_map(|(name, served)| (served.pool.id.route == *route).then_some(name))
+        .collect()
 }

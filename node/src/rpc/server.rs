@@ -1,8 +1,7 @@
 //! The RPC server.
 
-use std::cell::LazyCell;
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -210,10 +209,7 @@ impl RpcServer {
             RpcRequest::Session { .. } => Some(RpcResponse::Session(None)),
             RpcRequest::Close { incarnation, ids } if incarnation == self.incarnation => close(data_plane, &ids),
             RpcRequest::Close { .. } => Some(RpcResponse::Closed(0)),
-            RpcRequest::Count { endpoints } => {
-                let gone = data_path.state().addresses_not_held_by(data_path.node());
-                count(data_plane, &endpoints, gone, data_path)
-            }
+            RpcRequest::Count { endpoints } => super::drains::count(data_path, data_plane, &endpoints),
             RpcRequest::AcmeChallenges(all) => Some(RpcResponse::AcmeChallenges(data_path.challenge_state(&all))),
             RpcRequest::RebalanceCount(route) => {
                 rebalance::count(data_path, data_plane, &route).map(RpcResponse::RebalanceCount)
@@ -300,36 +296,4 @@ fn session_detail(data_plane: &DataPlane, id: LocalSessionId) -> Option<Option<S
 fn close(data_plane: &DataPlane, ids: &[LocalSessionId]) -> Option<RpcResponse> {
     let answer = data_plane.close_sessions(ids, CloseReason::Killed);
     (answer.silent == 0).then_some(RpcResponse::Closed(answer.found))
-}
-
-/// `all` leaves out the UDP flows on addresses that are `gone` from this node: they only keep their pins until they
-/// expire.
-fn count(
-    data_plane: &DataPlane,
-    endpoints: &[SocketAddr],
-    gone: BTreeSet<IpAddr>,
-    data_path: &DataPath,
-) -> Option<RpcResponse> {
-    let forwarder = &data_path.forwarding().forwarder;
-    let answer = data_plane.count_at(endpoints);
-    // Between the loss of a node and the takeover of its flows nobody lists them, but they must keep a Drain waiting.
-    let in_use = LazyCell::new(|| forwarder.endpoints_in_use());
-    let orphaned = LazyCell::new(|| data_path.endpoints_of_orphaned_flows());
-    let at = answer.found.into_iter().map(|(endpoint, sessions)| match sessions {
-        0 => (
-            endpoint,
-            (in_use.contains(&endpoint) || orphaned.contains(&endpoint)).into(),
-        ),
-        _ => (endpoint, sessions),
-    });
-    let stranded = data_plane.sessions_at(gone);
-    let flows = stranded
-        .found
-        .iter()
-        .filter(|row| row.id.protocol == Protocol::Udp)
-        .count();
-    (answer.silent + stranded.silent == 0).then(|| RpcResponse::Count {
-        all: data_plane.stats().sessions.saturating_sub(flows as u64) + forwarder.session_count(),
-        at: at.collect(),
-    })
 }

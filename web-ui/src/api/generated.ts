@@ -2151,7 +2151,7 @@ export interface components {
          * @description Type of a probe.
          * @enum {string}
          */
-        "dev.guideway.v1alpha1.ActiveHealthCheckType": "TCP" | "HTTP" | "UDP" | "DNS" | "PostgreSQL" | "Redis" | "MQTT" | "SMTP" | "TLS" | "MySQL" | "GRPC" | "QUIC" | "Galera";
+        "dev.guideway.v1alpha1.ActiveHealthCheckType": "TCP" | "HTTP" | "UDP" | "DNS" | "PostgreSQL" | "Redis" | "MQTT" | "SMTP" | "TLS" | "MySQL" | "GRPC" | "QUIC" | "Galera" | "NTP";
         /**
          * @description The state of a new endpoint.
          * @enum {string}
@@ -3170,7 +3170,14 @@ export interface components {
              */
             atDeadline: components["schemas"]["dev.guideway.v1alpha1.AtDeadline"];
             /**
-             * @description The rate at which remaining sessions are closed.
+             * @description Closes a TCP session with a FIN once the endpoint has sent the last data and nothing has passed for this long, so that no
+             *     request loses its answer. It cannot see an open transaction, and closes no DirectReturn session. Default: off.
+             */
+            closeIdleAfter?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
+            /** @description What happens to the clients that client-IP affinity ties to the endpoints. */
+            affinity?: components["schemas"]["dev.guideway.v1alpha1.DrainAffinity"];
+            /**
+             * @description The rate at which sessions are closed.
              * @default {
              *       "sessionsPerSecond": 50,
              *       "jitterPercent": 20
@@ -3227,6 +3234,11 @@ export interface components {
          * @enum {string}
          */
         "dev.guideway.v1alpha1.AtDeadline": "Keep" | "Close";
+        /**
+         * @description What happens to the clients that client-IP affinity ties to a draining endpoint.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.DrainAffinity": "Move" | "Keep";
         /** @description The rate at which sessions are closed. */
         "dev.guideway.v1alpha1.DrainPace": {
             /**
@@ -3283,6 +3295,16 @@ export interface components {
              * @description Number of sessions.
              */
             sessions: number;
+            /**
+             * Format: int64
+             * @description How many of them are TCP sessions whose endpoint sent the last data, at least a second ago.
+             */
+            idle?: number;
+            /**
+             * Format: int64
+             * @description Number of clients that `affinity: Keep` still sends to the endpoints, with or without a session.
+             */
+            keptClients?: number;
         };
         /** @description guideway.dev/v1alpha1 ApiToken. Its name is the public part of the token; deleting it revokes the token. */
         "dev.guideway.v1alpha1.ApiToken": {

@@ -67,6 +67,7 @@ impl Running {
         match event.kind {
             event::REFUSED if event.value == Counter::NoLease as u32 => self.hold_syn(inputs, event),
             event::REFUSED => self.refuse(inputs, event),
+            event::ABORTED if self.flows.answer_closing(&mut self.program, inputs, event) => {}
             event::ABORTED => self
                 .program
                 .kernel
@@ -159,7 +160,7 @@ impl Program {
         }
     }
 
-    fn hop_to_client(&self, flow: &Flow) -> Hop {
+    pub(super) fn hop_to_client(&self, flow: &Flow) -> Hop {
         let client = &flow.mapping.client;
         let address = self.kernel.addresses.get(&client.destination);
         let ifindex = Some(flow.ifindex)
@@ -188,8 +189,8 @@ impl Program {
 
     /// A number that a peer has reported may be out of date, and a reset below the window is ignored. So a keepalive follows it, whose
     /// answer gets an exact reset.
-    pub(super) fn reset_both_sides(&mut self, flow: &Flow) {
-        let (client, reply) = (&flow.mapping.client, &flow.mapping.reply);
+    pub(super) fn reset_client(&mut self, flow: &Flow) {
+        let client = &flow.mapping.client;
         let (sequence, is_current) = if flow.is_pending() {
             (cookies::next_sequence(flow), true)
         } else if flow.has(flag::KNOWN[FROM_ENDPOINT]) {
@@ -209,6 +210,11 @@ impl Program {
             );
             self.kernel.inject(&keepalive, back);
         }
+    }
+
+    /// Like [`Program::reset_client`].
+    pub(super) fn reset_endpoint(&mut self, flow: &Flow) {
+        let (client, reply) = (&flow.mapping.client, &flow.mapping.reply);
         let (from, to): (SocketAddr, SocketAddr) = match flow.mapping.mode {
             mode::NAT => (reply.destination(), reply.source()),
             _ => (client.source(), client.destination()),

@@ -1,6 +1,8 @@
 //! The user-space side of the flow table: what this node knows of each flow, reports about it and replicates.
 
+mod close;
 mod handover;
+mod idle_close;
 mod import;
 pub(super) mod listing;
 mod merge;
@@ -39,6 +41,7 @@ pub(crate) struct FlowTable {
     is_crowded: bool,
     /// The endpoints that have stopped answering probes.
     pub(super) lost_endpoints: BTreeSet<SocketAddr>,
+    idle_closes: idle_close::IdleCloses,
     pub(super) orphans: orphans::Orphans,
     pub(super) takeovers: takeovers::Takeovers,
     pub(super) stream: StreamSource,
@@ -58,6 +61,7 @@ impl FlowTable {
             needs_full_sweep: true,
             is_crowded: false,
             lost_endpoints: BTreeSet::new(),
+            idle_closes: idle_close::IdleCloses::default(),
             orphans: orphans::Orphans::default(),
             takeovers: takeovers::Takeovers::default(),
             stream: StreamSource::new(),

@@ -183,6 +183,7 @@ fn connection() -> Connection {
         handshake_difference: None,
         performance: Default::default(),
         needs_lease: false,
+        is_answered: true,
         id: LocalSessionId {
             protocol: Protocol::Tcp,
             seat: 1,

@@ -22,6 +22,8 @@ use crate::state::limits::accept::AcceptLimits;
 use crate::state::limits::endpoint_slots::EndpointSlot;
 use crate::state::limits::scope::ScopeKey;
 use crate::state::schedulers::Counted;
+use crate::telemetry::ejections::PassiveCheck;
+use crate::telemetry::ejections::flows::FlowOutcome;
 
 /// Reports external sessions to the data plane. Any thread may use it, and it never waits for a worker or for I/O.
 #[derive(Clone, Debug)]
@@ -91,26 +93,40 @@ impl ExternalReporter {
 
     /// Feeds the outcome of a connection attempt to the endpoint's health checks.
     pub fn note_attempt(&self, (route, pool): (&Arc<str>, &Arc<Pool>), endpoint: SocketAddr, was_accepted: bool) {
-        let Some(Entry::Endpoint { upstream, .. }) = pool
-            .entry(endpoint)
-            .and_then(|entry| pool.entries.get(usize::from(entry)))
-        else {
-            return;
+        let event = if was_accepted {
+            ejection::Event::Accepted
+        } else {
+            ejection::Event::NotAccepted
         };
-        let shared = &self.shared;
-        if let Some(passive) = &upstream.passive {
-            let event = if was_accepted {
-                ejection::Event::Accepted
-            } else {
-                ejection::Event::NotAccepted
-            };
-            let passive_check = shared.ejections.passive_check(route, pool, endpoint, passive);
-            shared.ejections.record(&passive_check, event, shared.clock.now());
+        if let Some(check) = self.checks((route, pool), endpoint, !was_accepted) {
+            self.shared.ejections.record(&check, event, self.shared.clock.now());
         }
-        if let Some(check) = upstream.check.clone().filter(|_| !was_accepted) {
+    }
+
+    /// Feeds the outcome of a UDP flow to the endpoint's health checks.
+    pub fn note_flow(&self, route: (&Arc<str>, &Arc<Pool>), endpoint: SocketAddr, outcome: FlowOutcome) {
+        if let Some(check) = self.checks(route, endpoint, matches!(outcome, FlowOutcome::Refused(_))) {
+            self.shared
+                .ejections
+                .record_flow(&check, outcome, self.shared.clock.now());
+        }
+    }
+
+    /// Has the endpoint's active check probe it at once if it `has_failed`, and returns its passive check.
+    fn checks(
+        &self,
+        (route, pool): (&Arc<str>, &Arc<Pool>),
+        endpoint: SocketAddr,
+        has_failed: bool,
+    ) -> Option<Arc<PassiveCheck>> {
+        let Entry::Endpoint { upstream, .. } = pool.entries.get(usize::from(pool.entry(endpoint)?))? else {
+            return None;
+        };
+        if let Some(check) = upstream.check.clone().filter(|_| has_failed) {
             let namespace = route.split_once('/').map_or("", |(namespace, _)| namespace);
-            shared.suspect(namespace, CheckTarget { endpoint, check });
+            self.shared.suspect(namespace, CheckTarget { endpoint, check });
         }
+        Some((self.shared.ejections).passive_check(route, pool, endpoint, upstream.passive.as_ref()?))
     }
 
     /// Counts a session that another node or process has handed over toward this node's limits, beyond them if need be.

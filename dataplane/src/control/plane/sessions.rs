@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_accounting::SessionWatch;
+use guideway_accounting::{IdleSession, SessionWatch};
 use guideway_plan::resource::ForwardingMode;
 use guideway_plan::session::{LocalSessionId, SessionDetail, SessionRow};
 
@@ -103,7 +103,7 @@ impl DataPlane {
     /// Resets sessions and returns how many were still active. Blocks. Sessions of a worker that times out are not
     /// counted.
     pub fn close_sessions(&self, ids: &[LocalSessionId], reason: CloseReason) -> Answer<usize> {
-        let mut answer = self.change_sessions(ids, |ids| Query::Close(ids, reason));
+        let mut answer = self.change_sessions(ids, |id| *id, |ids| Query::Close(ids, reason));
         // A connection keeps its ID when it is handed over.
         if let Some(external) = self.external().filter(|_| answer.found < ids.len()) {
             answer.found += ids.iter().filter(|id| external.close(**id, reason)).count();
@@ -111,17 +111,38 @@ impl DataPlane {
         answer
     }
 
+    /// Closes those connections with a FIN that are still idle, and returns their number. No request reaches an endpoint between the
+    /// decision and the close. Blocks.
+    pub fn close_idle_sessions(&self, sessions: &[IdleSession], reason: CloseReason) -> Answer<usize> {
+        let mut answer = self.change_sessions(sessions, |session| session.id, |own| Query::CloseIdle(own, reason));
+        if let Some(external) = self.external().filter(|_| answer.found < sessions.len()) {
+            answer.found += sessions
+                .iter()
+                .filter(|session| external.close_idle(session, reason))
+                .count();
+        }
+        answer
+    }
+
     /// Turns TCP keepalive on toward the clients of proxied connections, so that those whose client is gone end within 40 s. Returns
     /// how many were still active. Blocks.
     pub fn enable_keepalive(&self, ids: &[LocalSessionId]) -> Answer<usize> {
-        self.change_sessions(ids, Query::EnableKeepalive)
+        self.change_sessions(ids, |id| *id, Query::EnableKeepalive)
     }
 
     /// Sends each worker a query for its share of the sessions, and sums those affected.
-    fn change_sessions(&self, ids: &[LocalSessionId], query: impl Fn(Vec<LocalSessionId>) -> Query) -> Answer<usize> {
-        let mut by_worker: BTreeMap<usize, Vec<LocalSessionId>> = BTreeMap::new();
-        for id in ids {
-            by_worker.entry(usize::from(id.seat)).or_default().push(*id);
+    fn change_sessions<Session: Copy>(
+        &self,
+        sessions: &[Session],
+        id: impl Fn(&Session) -> LocalSessionId,
+        query: impl Fn(Vec<Session>) -> Query,
+    ) -> Answer<usize> {
+        let mut by_worker: BTreeMap<usize, Vec<Session>> = BTreeMap::new();
+        for session in sessions {
+            by_worker
+                .entry(usize::from(id(session).seat))
+                .or_default()
+                .push(*session);
         }
         by_worker.retain(|worker, _| *worker < self.shared.workers.len());
         let queries = by_worker.into_iter().map(|(worker, ids)| (worker, query(ids)));

@@ -4,6 +4,7 @@ const BASE: Duration = Duration::from_secs(10);
 
 fn passive() -> Passive {
     Passive {
+        is_implicit: false,
         ignores_resets: false,
         consecutive: 3,
         failure_percent: Some(50),

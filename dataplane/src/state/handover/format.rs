@@ -142,6 +142,7 @@ pub(crate) struct Stats {
     pub(crate) client: SocketAddr,
     pub(crate) opened: u64,
     pub(crate) dialed: u64,
+    /// Once the endpoint has answered, it equals `touched` if the client has sent the last data, and is less otherwise.
     pub(crate) asked: u64,
     pub(crate) touched: u64,
     pub(crate) bytes: [u64; 2],

@@ -135,6 +135,7 @@ impl Record {
             age: now.since(self.stats.opened),
             bytes: self.stats.bytes,
             has_ended,
+            is_answered: !self.stats.is_requested(),
             performance: self.stats.performance(self.sockets()),
             needs_lease: self.session_settings.needs_lease,
         };

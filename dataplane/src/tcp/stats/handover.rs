@@ -16,7 +16,10 @@ impl SessionStats {
             client: self.client,
             opened: self.opened.0,
             dialed: self.dialed.0,
-            asked: self.asked.0,
+            asked: match self.bytes {
+                [_, 0] => self.asked.0,
+                _ => self.touched.0.saturating_sub((!self.is_requested()).into()),
+            },
             touched: self.touched.0,
             bytes: self.bytes,
             tries: self.tries,
@@ -36,6 +39,9 @@ impl TcpStats {
         let mut session = self.await_listener(listener, saved.client);
         [session.opened, session.dialed] = [saved.opened, saved.dialed].map(Micros);
         [session.asked, session.touched] = [saved.asked, saved.touched].map(Micros);
+        if saved.bytes[0] > 0 && saved.asked >= saved.touched {
+            session.exchange.request(0, session.touched);
+        }
         (session.bytes, session.tries) = (saved.bytes, saved.tries);
         (session.why, session.table_position) = (saved.why, saved.place);
         (session.connect_errno, session.quiet_ds) = (saved.connect_errno, saved.quiet_ds);

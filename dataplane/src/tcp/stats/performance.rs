@@ -41,6 +41,11 @@ impl SessionStats {
         }
     }
 
+    /// Whether the client has sent the last data.
+    pub(in crate::tcp) fn is_requested(&self) -> bool {
+        self.exchange.is_requested() || matches!(self.bytes, [(1..), 0])
+    }
+
     /// The reason to report for a session: a reset that only follows a complete exchange is a close.
     pub(in crate::tcp) fn close_reason(&self, reason: CloseReason) -> CloseReason {
         let reset = (self.exchange).reset(

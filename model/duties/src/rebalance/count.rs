@@ -6,12 +6,40 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use guideway_model::NodeId;
+use guideway_model::session::SessionRow;
 use serde::{Deserialize, Serialize};
 
 use super::distribution::apportion;
 
 /// How many connections one node closes, by endpoint.
 pub type Closes = BTreeMap<SocketAddr, u64>;
+
+/// The order in which Drains and Rebalances close sessions, the greatest first: answered ones, and among equals the idlest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CloseOrder {
+    /// Whether no request waits for its answer.
+    pub is_answered: bool,
+    /// The time since the last data.
+    pub idle: Duration,
+}
+
+impl CloseOrder {
+    /// The place of a session.
+    pub fn of(row: &SessionRow) -> CloseOrder {
+        CloseOrder {
+            is_answered: row.is_answered,
+            idle: row.idle,
+        }
+    }
+
+    /// The same order, with similar idle times as equal.
+    pub fn rank(self) -> u32 {
+        bucket(self.idle) + u32::from(self.is_answered) * BUCKETS
+    }
+}
+
+/// Every [`bucket`] is lower.
+const BUCKETS: u32 = 128;
 
 /// One node's view of a route. It is also the peer wire format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,14 +54,20 @@ pub struct NodeCount {
     pub closed_by_endpoints: u64,
     /// The recent rate of those.
     pub closed_by_endpoints_per_minute: u64,
-    /// For each endpoint, a histogram of its connections' idle times.
+    /// For each endpoint, a histogram of its connections' [`CloseOrder::rank`].
     pub idle: BTreeMap<SocketAddr, BTreeMap<u32, u64>>,
 }
 
 impl NodeCount {
-    /// Counts an established connection.
+    /// Counts an established connection that may wait for an answer.
     pub fn add(&mut self, endpoint: SocketAddr, idle: Duration) {
-        *self.idle.entry(endpoint).or_default().entry(bucket(idle)).or_default() += 1;
+        let is_answered = false;
+        self.add_ordered(endpoint, CloseOrder { is_answered, idle });
+    }
+
+    /// Counts an established connection.
+    pub fn add_ordered(&mut self, endpoint: SocketAddr, order: CloseOrder) {
+        *self.idle.entry(endpoint).or_default().entry(order.rank()).or_default() += 1;
     }
 
     pub(super) fn connections(&self, endpoint: SocketAddr) -> u64 {
@@ -42,8 +76,16 @@ impl NodeCount {
 }
 
 /// Selects the connections that `closes` asks of one node, idlest first.
-pub fn idlest<T>(mut connections: Vec<(SocketAddr, Duration, T)>, mut closes: Closes) -> Vec<T> {
-    connections.sort_by_key(|(_, idle, _)| Reverse(*idle));
+pub fn idlest<T>(connections: Vec<(SocketAddr, Duration, T)>, closes: Closes) -> Vec<T> {
+    first_to_close(connections, closes)
+}
+
+/// Selects the connections that `closes` asks of one node, those with the greatest order first.
+pub fn first_to_close<Order: Ord + Copy, T>(
+    mut connections: Vec<(SocketAddr, Order, T)>,
+    mut closes: Closes,
+) -> Vec<T> {
+    connections.sort_by_key(|(_, order, _)| Reverse(*order));
     let selected = connections.into_iter().filter_map(|(endpoint, _, connection)| {
         let left = closes.get_mut(&endpoint)?;
         *left = left.checked_sub(1)?;
@@ -98,7 +140,7 @@ mod tests {
                 .windows(2)
                 .all(|pair| pair[1] == pair[0] || pair[1] == pair[0] + 1)
         );
-        assert!(buckets[4000] < buckets[4999] && bucket(Duration::MAX) < 128);
+        assert!(buckets[4000] < buckets[4999] && bucket(Duration::MAX) < BUCKETS);
     }
 
     #[test]
@@ -112,6 +154,20 @@ mod tests {
         let located = |wanted| Vec::from_iter(locate_idlest(&counts, endpoint, wanted));
         assert_eq!(located(4), [(NodeId(2), 4)]);
         assert_eq!(located(25), [(NodeId(1), 15), (NodeId(2), 5), (NodeId(3), 5)]);
+    }
+
+    #[test]
+    fn answered_connections_close_before_idler_ones_that_wait() {
+        let endpoint = SocketAddr::from(([10, 0, 0, 1], 80));
+        let mut counts: BTreeMap<NodeId, NodeCount> = BTreeMap::new();
+        let all = [(1, false, 600), (2, true, 0), (3, true, 5)].map(|(node, is_answered, idle)| {
+            let idle = Duration::from_secs(idle);
+            let order = CloseOrder { is_answered, idle };
+            counts.entry(NodeId(node)).or_default().add_ordered(endpoint, order);
+            (endpoint, order, node)
+        });
+        assert_eq!(first_to_close(all.to_vec(), [(endpoint, 3)].into()), [3, 2, 1]);
+        assert!(locate_idlest(&counts, endpoint, 2).into_keys().eq([2, 3].map(NodeId)));
     }
 
     #[test]

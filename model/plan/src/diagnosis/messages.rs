@@ -10,6 +10,13 @@ pub fn explain(finding: &Finding) -> String {
         let what = describe_cause(finding.cause);
         return format!("{seen} of {of} endpoints{} {what}", example.unwrap_or_default());
     }
+    if finding.cause == Cause::EndpointsEjected {
+        let (what, list) = (
+            describe_cause(finding.cause),
+            finding.detail.as_deref().unwrap_or_default(),
+        );
+        return format!("{seen} of {of} endpoints {what} ({list})");
+    }
     // Only a node that sees its own clients go unanswered counts more than one.
     if finding.cause == Cause::PortBlocked && *seen > 1 {
         let detail = finding.detail.as_deref().unwrap_or_default();
@@ -113,6 +120,7 @@ fn describe_cause(cause: Cause) -> &'static str {
         Cause::ProxyFallback => "sessions are proxied",
         Cause::ReturnPathNotConfigured => "does not route its replies through the nodes",
         Cause::ProbePending => "the endpoints are being probed",
+        Cause::EndpointsEjected => "are ejected because their sessions have failed",
         Cause::ProxiedConnections => "open connections are proxied",
         Cause::PortBlocked => "this node's probes of the listener are blocked, and no client has connected",
         Cause::Flooded => "new flows exceed the listener's share of the flow table",
@@ -273,6 +281,10 @@ pub fn advice(cause: Cause) -> &'static str {
             "run the output of `guideway endpoint-config` on the endpoint, and check that it is up and admits the probe"
         }
         Cause::ProbePending => "wait a few seconds",
+        Cause::EndpointsEjected => {
+            "check that the servers are running; each is tried again when its ejection ends, and an active health check would \
+             bring it back sooner"
+        }
         Cause::ProxiedConnections => "have their clients reconnect if they must survive their node",
         Cause::PortBlocked => "allow the port in the firewall of every node, for the clients and for the other nodes",
         Cause::Flooded => {

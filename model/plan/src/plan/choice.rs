@@ -257,12 +257,13 @@ impl Pool {
         self.endpoint_phase(entry)
     }
 
-    /// A flow that fails over follows its pin to a draining endpoint, but a new session does not. Once the drain closes
-    /// sessions, flows stop following too, or a closed flow would reopen with its next datagram.
+    /// A flow that fails over follows its pin to a draining endpoint, and a new session does only if the drain keeps
+    /// affinity. Once the drain closes sessions, flows stop following too, or a closed flow would reopen with its next
+    /// datagram.
     fn takes_pinned(&self, kind: KeyKind, entry: u16) -> bool {
         match self.endpoint_phase(entry) {
             Some(EndpointPhase::Ready) => true,
-            Some(EndpointPhase::Draining) => kind == KeyKind::Flow,
+            Some(EndpointPhase::Draining) => kind == KeyKind::Flow || self.keeps_clients(entry),
             Some(EndpointPhase::Standby) => self.serves(entry),
             Some(EndpointPhase::Closing | EndpointPhase::Leaving | EndpointPhase::Down) | None => false,
         }

@@ -54,6 +54,8 @@ pub struct Pool {
     pub group: Option<Box<AffinityGroup>>,
     /// Whether it leads to a Backend with `singleWriter`. Its sessions then need a lease for as long as they live.
     pub has_single_writer: bool,
+    /// The draining entries that still get the new sessions of their clients, ascending.
+    pub kept: Vec<u16>,
     /// The index of each endpoint in `entries`.
     pub(super) places: BTreeMap<SocketAddr, u16>,
 }
@@ -126,6 +128,7 @@ impl Pool {
             standby: None,
             group: None,
             has_single_writer: false,
+            kept: Vec::new(),
             places: BTreeMap::new(),
         };
         pool.indexed()

@@ -241,6 +241,16 @@ pub(super) const DRAIN: &[Row] = &[
         "Close has no effect without spec.deadline",
     ),
     applies("pace", "sessionsPerSecond jitterPercent"),
+    noted(
+        "",
+        "closeIdleAfter",
+        "Applies to TCP and TLS connections, except those of DirectReturn, whose replies pass no node.",
+    ),
+    noted(
+        "",
+        "affinity",
+        "Applies to routes with client-IP affinity and without a single writer or quorum.",
+    ),
     applies("", "udp force"),
 ];
 

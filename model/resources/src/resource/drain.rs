@@ -40,7 +40,14 @@ pub struct DrainSpec {
     /// What happens to the remaining sessions at the deadline.
     #[serde(default)]
     pub at_deadline: AtDeadline,
-    /// The rate at which remaining sessions are closed.
+    /// Closes a TCP session with a FIN once the endpoint has sent the last data and nothing has passed for this long, so that no
+    /// request loses its answer. It cannot see an open transaction, and closes no DirectReturn session. Default: off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub close_idle_after: Option<GatewayDuration>,
+    /// What happens to the clients that client-IP affinity ties to the endpoints.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub affinity: DrainAffinity,
+    /// The rate at which sessions are closed.
     #[serde(default)]
     pub pace: DrainPace,
     /// What happens to UDP flows.
@@ -108,6 +115,16 @@ pub enum AtDeadline {
     Keep,
     /// They are closed, at the Drain's pace.
     Close,
+}
+
+/// What happens to the clients that client-IP affinity ties to a draining endpoint.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum DrainAffinity {
+    /// Their next session goes to another endpoint.
+    #[default]
+    Move,
+    /// Their new sessions reach the endpoint until their affinity expires or the deadline passes. The Drain waits for that.
+    Keep,
 }
 
 /// The rate at which sessions are closed.
@@ -186,6 +203,22 @@ pub struct DrainRemaining {
     pub node: String,
     /// Number of sessions.
     pub sessions: u64,
+    /// How many of them are TCP sessions whose endpoint sent the last data, at least a second ago.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub idle: u64,
+    /// Number of clients that `affinity: Keep` still sends to the endpoints, with or without a session.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub kept_clients: u64,
+}
+
+/// What a Drain waits for on one node, besides the number of sessions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct DrainDetails {
+    /// See [`DrainRemaining::idle`].
+    pub idle: u64,
+    /// See [`DrainRemaining::kept_clients`].
+    pub kept_clients: u64,
 }
 
 /// The target of a Drain.
@@ -219,6 +252,15 @@ impl Drain {
     pub fn remaining(&self) -> Option<u64> {
         let remaining = self.status.remaining.iter().map(|node| node.sessions);
         remaining.reduce(u64::saturating_add)
+    }
+
+    /// The idle sessions and kept clients of all nodes.
+    pub fn details(&self) -> DrainDetails {
+        let nodes = self.status.remaining.iter();
+        nodes.fold(DrainDetails::default(), |sum, node| DrainDetails {
+            idle: sum.idle.saturating_add(node.idle),
+            kept_clients: sum.kept_clients.saturating_add(node.kept_clients),
+        })
     }
 }
 
@@ -293,6 +335,13 @@ impl Rules for Drain {
             check_endpoint_address(endpoint.ip, "spec.target.endpoint.ip", errors);
         }
         DurationBounds::LAST.check(self.spec.deadline.as_ref(), "spec.deadline", errors);
+        DurationBounds::CLOSE_IDLE.check(self.spec.close_idle_after.as_ref(), "spec.closeIdleAfter", errors);
+        if target.node.is_some() && self.spec.affinity == DrainAffinity::Keep {
+            errors.forbidden(
+                "spec.affinity",
+                "must not be Keep for a node, whose clients keep their endpoints anyway; leave it out",
+            );
+        }
     }
 
     fn check_update(&self, old: &Self, errors: &mut FieldErrors) {

@@ -335,13 +335,17 @@ impl ActiveHealthCheck {
         }
         let is_datagram = matches!(
             self.check_type,
-            ActiveHealthCheckType::UDP | ActiveHealthCheckType::DNS | ActiveHealthCheckType::QUIC
+            ActiveHealthCheckType::UDP
+                | ActiveHealthCheckType::DNS
+                | ActiveHealthCheckType::NTP
+                | ActiveHealthCheckType::QUIC
         );
         if is_datagram && self.connect_timeout.is_some() {
-            errors.forbidden(
-                format!("{path}.connectTimeout"),
-                "must not be set with type UDP, DNS or QUIC, which have no TCP connect; use timeout",
-            );
+            let rule = match self.check_type {
+                ActiveHealthCheckType::NTP => "must not be set with type NTP, which has no TCP connect; use timeout",
+                _ => "must not be set with type UDP, DNS or QUIC, which have no TCP connect; use timeout",
+            };
+            errors.forbidden(format!("{path}.connectTimeout"), rule);
         }
         if let Some(ip) = self.overrides.as_ref().and_then(|overrides| overrides.ip) {
             check_endpoint_address(ip, &format!("{path}.overrides.ip"), errors);

@@ -67,6 +67,11 @@ impl DurationBounds {
         rule: "must be at most 8784h; leave it out for idleTimeout",
         ..DurationBounds::LAST
     };
+    /// For the idle time after which a Drain closes a session.
+    pub(in crate::resource) const CLOSE_IDLE: DurationBounds = DurationBounds {
+        rule: "must be between 1ms and 8784h; leave it out to keep idle sessions",
+        ..DurationBounds::LAST
+    };
     /// For health checks: shorter intervals add too much load, and longer ones detect failures too late.
     pub(in crate::resource) const CHECK: DurationBounds = DurationBounds {
         min: Duration::from_millis(20),

@@ -75,6 +75,7 @@ fn sessions(plan: &Plan, listener: &str) -> Vec<SessionRow> {
             bytes: [0; 2],
             packets: [0; 2],
             handover: None,
+            is_answered: false,
         }
     });
     rows.collect()

@@ -47,7 +47,8 @@ pub(super) fn route_problems_at(state: &State, key: &ObjectKey, now: UnixMillis)
             continue;
         }
         let shortages = [Cause::NatPortsExhausted, Cause::FlowTableFull, Cause::Flooded];
-        let is_observed = Cause::ALL.iter().chain(&shortages).any(is) || is(&Cause::PortBlocked);
+        let is_observed =
+            Cause::ALL.iter().chain(&shortages).any(is) || is(&Cause::PortBlocked) || is(&Cause::EndpointsEjected);
         problems.push(Problem {
             is_down: (is_unreachable && !is_observed) || is(&Cause::ForwardingNotSupported),
             is_observed,

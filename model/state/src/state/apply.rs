@@ -222,8 +222,13 @@ impl State {
             Command::Lead { node, term } => self.lead(node, term).map(|()| Effect::Nothing),
             Command::Pins(batch) => self.apply_pin_batch(batch).map(|()| Effect::Nothing),
             Command::Expire { before } => self.expire(before, events).map(|()| Effect::Nothing),
-            Command::ReportDrain { name, uid, remaining } => self
-                .report_drain(batch, &name, &uid, &remaining)
+            Command::ReportDrain {
+                name,
+                uid,
+                remaining,
+                details,
+            } => self
+                .report_drain(batch, &name, &uid, &remaining, &details)
                 .map(|()| Effect::Nothing),
             Command::ReportAcme(report) => self.report_acme(batch, *report).map(|()| Effect::Nothing),
             Command::ReportRebalance { key, expected, status } => self

@@ -4,13 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use guideway_compiler::record::names;
 use guideway_plan::node::NodeId;
 use guideway_resources::kind::Kind;
 use guideway_resources::meta::{Timestamp, Uid, UnixMillis};
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{
-    AtDeadline, Backend, Drain, DrainEndpoint, DrainPhase, DrainRemaining, DrainUdp, Drained,
+    AtDeadline, Backend, Drain, DrainAffinity, DrainDetails, DrainEndpoint, DrainPhase, DrainRemaining, DrainUdp,
+    Drained,
 };
 use guideway_resources::srv::SrvGroup;
 use guideway_resources::validation::{Cause, CauseReason};
@@ -27,6 +29,9 @@ use crate::outcome::Refusal;
 impl State {
     /// Maximum endpoints that stay drained after their removal from a Drain's Backend. The most recent are kept.
     pub const DEPARTED_OF_DRAIN: usize = 256;
+
+    /// The level that introduced `closeIdleAfter` and `affinity` in a Drain, and its counts of idle sessions and kept clients.
+    pub const GENTLE_DRAINS: u32 = guideway_resources::level::GENTLE_DRAINS;
 
     /// Every Drain, by name.
     pub fn drains(&self) -> impl Iterator<Item = &Arc<Drain>> {
@@ -78,6 +83,21 @@ impl State {
             !rechooses && !self.is_closing(*endpoint)
         });
         self.pins().flows_to(&followed)
+    }
+
+    /// Counts the clients that a Drain's endpoints keep, by node. `None` while some may have no pin yet, which is until the tables
+    /// without those endpoints are active. Linear in the pins of the affected pools.
+    pub fn clients_kept_by_drain(&self, name: &str) -> Option<BTreeMap<NodeId, u64>> {
+        let mut kept = self.endpoints_of_drain(name);
+        kept.retain(|endpoint| self.keeps_affinity(*endpoint));
+        let is_in_table = |endpoint: &SocketAddr| {
+            let routes = self.routes_of_endpoint(*endpoint);
+            let mut records = routes.iter().filter_map(|route| self.pool(route));
+            records.any(|record| {
+                names(&record.active, *endpoint) || record.prepared.iter().any(|list| names(list, *endpoint))
+            })
+        };
+        (!kept.iter().any(is_in_table)).then(|| self.pins().clients_to(&kept))
     }
 
     /// Whether some Backend or EndpointSlice has this endpoint.
@@ -152,6 +172,7 @@ impl State {
                     drain: guideway_status::index::Precedence::of(Kind::Drain, &drain.metadata),
                     rebalances_flows: drain.spec.udp == DrainUdp::Rechoose,
                     closes: matches!(phase(drain), DrainPhase::Closing | DrainPhase::Drained),
+                    keeps_clients: drain.spec.affinity == DrainAffinity::Keep && phase(drain) == DrainPhase::Draining,
                 };
                 (drain_effect, self.drained_endpoints_of(drain))
             });
@@ -188,6 +209,7 @@ impl State {
         name: &str,
         uid: &Uid,
         remaining: &BTreeMap<NodeId, u64>,
+        details: &BTreeMap<NodeId, DrainDetails>,
     ) -> Result<(), Refusal> {
         let key = drain_key(name);
         self.expect(&key, None, Some(uid))?;
@@ -196,7 +218,10 @@ impl State {
         };
         let known = remaining.iter().filter_map(|(node, sessions)| {
             let record = self.node(*node)?;
+            let DrainDetails { idle, kept_clients } = details.get(node).copied().unwrap_or_default();
             Some(DrainRemaining {
+                idle,
+                kept_clients,
                 node: record.facts.name.clone(),
                 sessions: *sessions,
             })
@@ -232,12 +257,14 @@ impl State {
             DrainPhase::Drained | DrainPhase::Kept => None,
             DrainPhase::Closing => Some(after(now, closing)),
             DrainPhase::Draining => {
-                let falling = before.and_then(|(sessions, then)| {
-                    let decrease = sessions.checked_sub(left).filter(|decrease| *decrease > 0)?;
-                    let took = u64::try_from(now.unix_seconds.saturating_sub(then.unix_seconds)).ok()?;
-                    // Reports in the same second count as one second apart.
-                    Some(after(now, left.saturating_mul(took.max(1)).div_ceil(decrease)))
-                });
+                let falling = before
+                    .filter(|_| drain.details().kept_clients == 0)
+                    .and_then(|(sessions, then)| {
+                        let decrease = sessions.checked_sub(left).filter(|decrease| *decrease > 0)?;
+                        let took = u64::try_from(now.unix_seconds.saturating_sub(then.unix_seconds)).ok()?;
+                        // Reports in the same second count as one second apart.
+                        Some(after(now, left.saturating_mul(took.max(1)).div_ceil(decrease)))
+                    });
                 let closed = drain.deadline().filter(|_| drain.spec.at_deadline == AtDeadline::Close);
                 let closed = closed.map(|deadline| after(Timestamp::from(deadline), closing));
                 falling.into_iter().chain(closed).min()

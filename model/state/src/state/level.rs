@@ -10,7 +10,7 @@ use guideway_plan::node::NodeInfo;
 use guideway_resources::level;
 use guideway_resources::object::Object;
 use guideway_resources::quota::RuntimeMeasure;
-use guideway_resources::resource::{ActiveHealthCheck, ActiveHealthCheckType, AddressSharing};
+use guideway_resources::resource::{ActiveHealthCheck, ActiveHealthCheckType, AddressSharing, DrainAffinity};
 use guideway_resources::settings::ForwardingMode;
 
 use super::State;
@@ -216,12 +216,8 @@ impl Command {
             Command::ReportRebalance { .. } => State::REBALANCES,
             Command::ResealLastGood { .. } => State::LAST_GOOD,
             Command::ReportNonlocal { .. } => State::NONLOCAL_ADDRESSES,
-            Command::ReportFindings { findings, .. } => {
-                let findings = findings.iter().flat_map(|(_, findings)| findings);
-                findings
-                    .map(|finding| finding.cause.level())
-                    .fold(State::OLDEST_LEVEL, u32::max)
-            }
+            Command::ReportFindings { findings, .. } => (findings.iter().flat_map(|(_, findings)| findings))
+                .fold(State::OLDEST_LEVEL, |level, finding| level.max(finding.cause.level())),
             Command::Mirror(mirror) => {
                 (mirror.put.iter().map(mirrored_level)).fold(State::KUBERNETES_SOURCES, u32::max)
             }
@@ -240,6 +236,7 @@ impl Command {
             Command::ReportMoves { reports, .. } if reports.iter().any(|(.., report)| report.has_survival_counts()) => {
                 State::SURVIVAL_COUNTS
             }
+            Command::ReportDrain { details, .. } if !details.is_empty() => level::GENTLE_DRAINS,
             Command::ReportMoves { .. } => State::REPORTS,
             Command::PlaceAddresses { .. } => State::ADDRESS_PLACEMENT,
             Command::ReportAddresses { .. } => State::FLOATING_ADDRESSES,
@@ -273,6 +270,10 @@ impl Command {
 /// The lowest cluster level whose binaries store this object without dropping or ignoring a field.
 fn object_level(object: &Object) -> u32 {
     match object {
+        Object::Drain(drain) if drain.spec.close_idle_after.is_some() || drain.spec.affinity == DrainAffinity::Keep => {
+            level::GENTLE_DRAINS
+        }
+        _ if active_check(object, ActiveHealthCheckType::NTP).is_some() => level::UDP_EJECTION,
         _ if galera_check(object).is_some_and(|check| check.tls.is_some()) => State::WRITER_GROUPS,
         Object::Backend(backend) if backend.spec.single_writer.is_some() => State::SINGLE_WRITER,
         _ if galera_check(object).is_some() => State::SINGLE_WRITER,
@@ -366,13 +367,17 @@ fn has_quic_affinity(object: &Object) -> bool {
 }
 
 fn galera_check(object: &Object) -> Option<&ActiveHealthCheck> {
+    active_check(object, ActiveHealthCheckType::Galera)
+}
+
+fn active_check(object: &Object, of_type: ActiveHealthCheckType) -> Option<&ActiveHealthCheck> {
     let health = match object {
         Object::Backend(backend) => backend.spec.health_check.as_ref(),
         Object::BackendTrafficPolicy(policy) => policy.spec.health_check.as_ref(),
         _ => None,
     };
     let active = health.and_then(|health| health.active.as_ref());
-    active.filter(|active| active.check_type == ActiveHealthCheckType::Galera)
+    active.filter(|active| active.check_type == of_type)
 }
 
 fn has_extended_check(object: &Object) -> bool {

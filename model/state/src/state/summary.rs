@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use guideway_plan::diagnosis::{Finding, Subject};
+use guideway_plan::plan::ListenerName;
 use guideway_resources::kind::Kind;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
@@ -13,7 +15,7 @@ use super::State;
 impl State {
     /// How many endpoints take new sessions, and how many there are; `None` for an object that has no endpoints behind it.
     ///
-    /// An endpoint counts as up unless a health check finds it down, it is drained, or its weight is 0.
+    /// An endpoint counts as up unless a health check finds it down, a node has ejected it, it is drained, or its weight is 0.
     pub fn endpoints_up(&self, key: &ObjectKey) -> Option<(usize, usize)> {
         let mut endpoints = BTreeMap::new();
         match self.get(key)? {
@@ -59,7 +61,31 @@ impl State {
             .iter()
             .filter(|one| self.is_down(one))
             .map(|one| one.endpoint)
+            .chain(self.ejected_endpoints(route).into_keys())
             .collect()
+    }
+
+    /// The endpoints of a route that live nodes have ejected, each with the names of those nodes.
+    pub fn ejected_endpoints(&self, route: &ObjectKey) -> BTreeMap<SocketAddr, BTreeSet<&str>> {
+        let mut ejected: BTreeMap<SocketAddr, BTreeSet<&str>> = BTreeMap::new();
+        for (_, node) in self.nodes().filter(|(_, node)| node.live && !node.findings.is_empty()) {
+            for (point, _) in self.index.attachments_of(route).iter() {
+                let subject = Subject {
+                    listener: ListenerName::of(&point.owner, &point.listener),
+                    route: Name::of_key(route).to_string(),
+                };
+                for endpoint in node
+                    .findings
+                    .get(&subject)
+                    .into_iter()
+                    .flatten()
+                    .flat_map(Finding::ejected)
+                {
+                    ejected.entry(endpoint).or_default().insert(&node.facts.name);
+                }
+            }
+        }
+        ejected
     }
 
     fn add_endpoints(&self, route: &ObjectKey, endpoints: &mut BTreeMap<SocketAddr, bool>) {

@@ -98,6 +98,7 @@ fn describe_cause(cause: Cause) -> &'static str {
         | Cause::ProxyFallback
         | Cause::PortBlocked
         | Cause::ProxiedConnections
+        | Cause::EndpointsEjected
         | Cause::ProbePending => "",
         Cause::ForwardingLoop => "are listeners of this cluster that lead back to this route, and get no sessions",
     }
@@ -246,6 +247,7 @@ pub(super) fn advice(cause: Cause) -> &'static str {
         | Cause::ProxyFallback
         | Cause::PortBlocked
         | Cause::ProxiedConnections
+        | Cause::EndpointsEjected
         | Cause::ProbePending => "",
         Cause::ForwardingLoop => {
             "point the Backend or EndpointSlice at the servers, not at the address and port of a Gateway; if an endpoint is a \

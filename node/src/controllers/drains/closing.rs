@@ -1,15 +1,11 @@
-//! Paces the closing of sessions after a drain's deadline, to avoid a reconnect storm. Pure: time and seed are passed
-//! in.
+//! Paces the closing of a drain's sessions, to avoid a reconnect storm. Pure: time and seed are passed in.
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use guideway_model::session::LocalSessionId;
-
+use super::candidates::Candidate;
 use super::random::Random;
-
-/// Minimum interval between scans. Pins can bring new sessions after a scan.
-const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Minimum interval between batches of closes.
 const STEP: Duration = Duration::from_millis(10);
@@ -21,7 +17,9 @@ const MAX_BATCH: usize = 1000;
 #[derive(Debug)]
 pub(super) struct Closing {
     random: Random,
-    queue: VecDeque<LocalSessionId>,
+    queue: VecDeque<Candidate>,
+    /// Closes that were due, and have found their session busy or gone.
+    unused: usize,
     /// The next close's nominal time, and its time with jitter.
     next: Option<(Instant, Instant)>,
     next_scan: Instant,
@@ -42,7 +40,7 @@ pub(super) enum Step {
     /// Find the sessions; see [`Closing::found`].
     Scan,
     /// Close these.
-    Close(Vec<LocalSessionId>),
+    Close(Vec<Candidate>),
     /// Sleep until this time.
     Wait(Instant),
 }
@@ -63,6 +61,7 @@ impl Closing {
         Closing {
             random: Random::new(seed),
             queue: VecDeque::new(),
+            unused: 0,
             next: None,
             next_scan: now,
         }
@@ -70,27 +69,32 @@ impl Closing {
 
     /// The next action.
     pub(super) fn next_step(&mut self, pace: Pace, now: Instant) -> Step {
+        if now >= self.next_scan {
+            return Step::Scan;
+        }
         if self.queue.is_empty() {
-            return if now < self.next_scan {
-                Step::Wait(self.next_scan)
-            } else {
-                Step::Scan
-            };
+            return Step::Wait(self.next_scan);
         }
-        let due = self.due(pace, now);
+        let due = (self.due(pace, now) + std::mem::take(&mut self.unused)).min(self.queue.len());
         if due == 0 {
-            return Step::Wait(self.next.map_or(now, |(_, at)| at).max(now + STEP));
+            let next = self.next.map_or(now, |(_, at)| at).max(now + STEP);
+            return Step::Wait(next.min(self.next_scan));
         }
-        let due = due.min(self.queue.len());
         Step::Close(self.queue.drain(..due).collect())
     }
 
-    /// Queues the result of a scan.
-    pub(super) fn found(&mut self, mut sessions: Vec<LocalSessionId>, now: Instant) {
-        self.next_scan = now + SCAN_INTERVAL;
+    /// Replaces the queue with the result of a scan, which holds until `next_scan`.
+    pub(super) fn found(&mut self, mut sessions: Vec<Candidate>, next_scan: Instant) {
+        self.next_scan = next_scan;
         // Shuffle, because one client's sessions are adjacent in the table.
         self.random.shuffle(&mut sessions);
+        sessions.sort_by_key(|session| Reverse(session.order.rank()));
         self.queue = sessions.into();
+    }
+
+    /// Lets other sessions take the turns of those that were not closed.
+    pub(super) fn missed(&mut self, closes: usize) {
+        self.unused = closes.min(MAX_BATCH);
     }
 
     /// The number of closes due now. Jitter is relative to a fixed schedule, so it does not accumulate. The schedule
@@ -133,32 +137,32 @@ impl Closing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use guideway_model::node::Protocol;
+    use crate::controllers::drains::candidates::tests::candidate;
     use std::collections::BTreeSet;
 
-    fn session(index: u32) -> LocalSessionId {
-        LocalSessionId {
-            protocol: Protocol::Tcp,
-            seat: 0,
-            index,
-            generation: 1,
-        }
+    const SCAN_INTERVAL: Duration = Duration::from_secs(1);
+
+    fn session(index: u32) -> Candidate {
+        candidate(index, false, Duration::ZERO)
     }
 
     /// Runs until `until` and tells when, in milliseconds, each session was closed.
-    fn run(sessions: u32, pace: Pace, until: u64) -> Vec<(u64, LocalSessionId)> {
+    fn run(sessions: u32, pace: Pace, until: u64) -> Vec<(u64, Candidate)> {
         let start = Instant::now();
         let mut closing = Closing::new(7, start);
         let mut now = start;
-        let mut left: BTreeSet<LocalSessionId> = (0..sessions).map(session).collect();
+        let mut left: BTreeSet<u32> = (0..sessions).collect();
         let mut closed = Vec::new();
         loop {
             let millis = u64::try_from(now.duration_since(start).as_millis()).expect("fits");
             match closing.next_step(pace, now) {
                 _ if millis >= until => return closed,
-                Step::Scan => closing.found(left.iter().copied().collect(), now),
+                Step::Scan => closing.found(left.iter().copied().map(session).collect(), now + SCAN_INTERVAL),
                 Step::Close(some) => {
-                    assert!(some.iter().all(|session| left.remove(session)), "closed twice");
+                    assert!(
+                        some.iter().all(|session| left.remove(&session.id.index)),
+                        "closed twice"
+                    );
                     closed.extend(some.into_iter().map(|session| (millis, session)));
                 }
                 Step::Wait(later) => {
@@ -193,10 +197,23 @@ mod tests {
     #[test]
     fn sessions_close_once_in_random_order() {
         let closed = run(500, Pace::shared(1000, 20, 1), 5_000);
-        let mut sessions: Vec<u32> = closed.iter().map(|(_, session)| session.index).collect();
+        let mut sessions: Vec<u32> = closed.iter().map(|(_, session)| session.id.index).collect();
         assert!(sessions.windows(2).any(|pair| pair[0] > pair[1]));
         sessions.sort_unstable();
         assert_eq!(sessions, (0..500).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn answered_and_idle_sessions_close_first_and_a_miss_costs_no_turn() {
+        let (start, pace) = (Instant::now(), Pace::shared(1, 0, 1));
+        let mut closing = Closing::new(1, start);
+        let found = [(1, false, 60), (2, true, 1), (3, true, 9)];
+        let found = found.map(|(index, is_answered, idle)| candidate(index, is_answered, Duration::from_secs(idle)));
+        closing.found(found.to_vec(), start + SCAN_INTERVAL);
+        for expected in found.into_iter().rev() {
+            closing.missed(1);
+            assert_eq!(closing.next_step(pace, start), Step::Close(vec![expected]));
+        }
     }
 
     #[test]
@@ -205,11 +222,11 @@ mod tests {
         let pace = Pace::shared(1_000_000, 0, 1);
         let mut closing = Closing::new(1, start);
         assert_eq!(closing.next_step(pace, start), Step::Scan);
-        closing.found(Vec::new(), start);
+        closing.found(Vec::new(), start + SCAN_INTERVAL);
         let later = start + SCAN_INTERVAL;
         assert_eq!(closing.next_step(pace, start), Step::Wait(later));
         assert_eq!(closing.next_step(pace, later), Step::Scan);
-        closing.found(vec![session(1)], later);
+        closing.found(vec![session(1)], later + SCAN_INTERVAL);
         closing.next_step(pace, later);
         assert_eq!(closing.next_step(pace, later + STEP), Step::Close(vec![session(1)]));
     }
@@ -219,9 +236,9 @@ mod tests {
         let start = Instant::now();
         let mut closing = Closing::new(1, start);
         let pace = Pace::shared(10, 0, 1);
-        closing.found((0..1000).map(session).collect(), start);
-        closing.next_step(pace, start);
         let late = start + Duration::from_secs(60);
+        closing.found((0..1000).map(session).collect(), late + SCAN_INTERVAL);
+        closing.next_step(pace, start);
         let Step::Close(closed) = closing.next_step(pace, late) else {
             panic!("some are due");
         };

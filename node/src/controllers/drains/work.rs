@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use guideway_model::meta::Uid;
-use guideway_model::resource::{AtDeadline, Drain, Drained};
+use guideway_model::resource::{AtDeadline, Drain, Drained, GatewayDuration};
 use guideway_model::session::SessionRow;
 use guideway_model::{NodeId, State};
 
 use super::closing::Pace;
 
-/// One Drain whose deadline has passed, and that closes sessions of this node.
+/// One Drain that closes sessions of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Work {
     /// The Drain.
@@ -18,6 +19,10 @@ pub(super) struct Work {
     pub(super) name: String,
     pub(super) selector: Selector,
     pub(super) pace: Pace,
+    /// The Drain's `closeIdleAfter`.
+    pub(super) min_idle: Option<Duration>,
+    /// Whether its deadline has passed, and every session is closed.
+    pub(super) closes_all: bool,
 }
 
 /// Which sessions are closed.
@@ -49,7 +54,14 @@ pub(super) fn works(state: &State, node: NodeId) -> Vec<Work> {
     let name = state.node(node).map(|record| record.facts.name.as_str());
     let works = state.drains().filter_map(|drain| {
         let passed = drain.deadline().is_some_and(|deadline| deadline <= state.time());
-        if !passed || drain.spec.at_deadline != AtDeadline::Close {
+        let closes_all = passed && drain.spec.at_deadline == AtDeadline::Close;
+        // A Drain that stays after its work needs no more scans, unless the leader counts another session.
+        let min_idle = drain
+            .spec
+            .close_idle_after
+            .as_ref()
+            .filter(|_| drain.remaining() != Some(0));
+        if !closes_all && min_idle.is_none() {
             return None;
         }
         let (selector, sharing) = match drain.spec.target.drained()? {
@@ -65,6 +77,8 @@ pub(super) fn works(state: &State, node: NodeId) -> Vec<Work> {
             uid: drain.metadata.uid.clone(),
             name: drain.metadata.name.clone(),
             selector,
+            min_idle: min_idle.map(GatewayDuration::length),
+            closes_all,
             pace: Pace::shared(pace.sessions_per_second, pace.jitter_percent, sharing),
         })
     });
@@ -128,6 +142,7 @@ mod tests {
         for (left, sharing) in [([9, 0, 9], 2), ([9, 0, 0], 1)] {
             let nodes = [1, 2, 3].map(NodeId);
             let report = Command::ReportDrain {
+                details: Default::default(),
                 name: "d".to_owned(),
                 uid: fixture::uid(Kind::Drain, "d"),
                 remaining: nodes.into_iter().zip(left).collect(),

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use guideway_model::resource::{Drain, Drained};
+use guideway_model::meta::{Timestamp, UnixMillis};
+use guideway_model::resource::{Drain, DrainDetails, Drained};
 use guideway_model::{Command, NodeId, State};
 
 /// One node's session counts.
@@ -13,7 +14,14 @@ pub(super) struct Counted {
     pub(super) all: u64,
     /// Sessions per requested endpoint.
     pub(super) at: BTreeMap<SocketAddr, u64>,
+    /// The idle ones among both.
+    pub(super) idle: u64,
+    pub(super) idle_at: BTreeMap<SocketAddr, u64>,
 }
+
+/// The sessions of a pool are idle and busy by turns. That alone is reported at most once in this many seconds, since each report is a
+/// write to the Raft log.
+const IDLE_REPORT_SECONDS: i64 = 3;
 
 /// The endpoints whose sessions must be counted; `None` if there is no Drain.
 pub(super) fn endpoints_to_count(state: &State) -> Option<Vec<SocketAddr>> {
@@ -27,17 +35,59 @@ pub(super) fn endpoints_to_count(state: &State) -> Option<Vec<SocketAddr>> {
 }
 
 /// A report for each Drain whose counts have changed.
-pub(super) fn reports(state: &State, counted: &BTreeMap<NodeId, Counted>) -> Vec<Command> {
+pub(super) fn reports(state: &State, counted: &BTreeMap<NodeId, Counted>, now: UnixMillis) -> Vec<Command> {
     let differing = state.drains().filter_map(|drain| {
-        let remaining = with_pinned(state, drain, remaining(state, drain, counted)?)?;
-        let is_known = drain.status.reported_at.is_some() && remaining == recorded(state, drain);
+        let mut remaining = with_pinned(state, drain, remaining(state, drain, counted)?)?;
+        let details = details(state, drain, counted, &mut remaining)?;
+        let sum = |count: fn(&DrainDetails) -> u64| details.values().map(count).sum::<u64>();
+        let is_known = drain.status.reported_at.is_some_and(|reported| {
+            let is_recent = Timestamp::from(now).unix_seconds < reported.unix_seconds + IDLE_REPORT_SECONDS;
+            remaining == recorded(state, drain)
+                && sum(|node| node.kept_clients) == drain.details().kept_clients
+                && (is_recent || sum(|node| node.idle) == drain.details().idle)
+        });
         (!is_known).then(|| Command::ReportDrain {
             name: drain.metadata.name.clone(),
             uid: drain.metadata.uid.clone(),
             remaining,
+            details,
         })
     });
     differing.collect()
+}
+
+/// The idle sessions and kept clients by node. Adds the lost nodes whose clients are still pinned to `left`. `None` while the clients
+/// cannot be counted, or if only removed nodes have them, which a report cannot name.
+fn details(
+    state: &State,
+    drain: &Drain,
+    counted: &BTreeMap<NodeId, Counted>,
+    left: &mut BTreeMap<NodeId, u64>,
+) -> Option<BTreeMap<NodeId, DrainDetails>> {
+    let kept = state.clients_kept_by_drain(&drain.metadata.name)?;
+    for node in kept.keys().filter(|node| state.node(**node).is_some()) {
+        left.entry(*node).or_default();
+    }
+    if !kept.is_empty() && !kept.keys().any(|node| left.contains_key(node)) {
+        return None;
+    }
+    let endpoints = state.endpoints_of_drain(&drain.metadata.name);
+    let details = left.iter().map(|(node, sessions)| {
+        let idle = counted.get(node).map_or(0, |counted| match drain.spec.target.node {
+            Some(_) => counted.idle,
+            None => endpoints
+                .iter()
+                .filter_map(|endpoint| counted.idle_at.get(endpoint))
+                .sum(),
+        });
+        let (idle, kept_clients) = (idle.min(*sessions), kept.get(node).copied().unwrap_or(0));
+        (*node, DrainDetails { idle, kept_clients })
+    });
+    Some(
+        details
+            .filter(|(_, details)| *details != DrainDetails::default())
+            .collect(),
+    )
 }
 
 /// Remaining sessions per live node, using the recorded count for a node that did not respond. `None` if a count is
@@ -132,18 +182,23 @@ mod tests {
         Counted {
             all,
             at: at.into_iter().collect(),
+            ..Counted::default()
         }
     }
 
     /// The reported counts, by Drain name.
     fn reported(state: &State, counted: &BTreeMap<NodeId, Counted>) -> BTreeMap<String, Vec<(u64, u64)>> {
-        let reports = reports(state, counted).into_iter().map(|command| match command {
-            Command::ReportDrain { name, uid, remaining } => {
-                assert_eq!(uid, fixture::uid(Kind::Drain, &name));
-                (name, remaining.into_iter().map(|(node, left)| (node.0, left)).collect())
-            }
-            other => panic!("{other:?}"),
-        });
+        let reports = reports(state, counted, fixture::NOW)
+            .into_iter()
+            .map(|command| match command {
+                Command::ReportDrain {
+                    name, uid, remaining, ..
+                } => {
+                    assert_eq!(uid, fixture::uid(Kind::Drain, &name));
+                    (name, remaining.into_iter().map(|(node, left)| (node.0, left)).collect())
+                }
+                other => panic!("{other:?}"),
+            });
         reports.collect()
     }
 
@@ -197,12 +252,31 @@ mod tests {
     }
 
     #[test]
+    fn idle_counts_alone_are_reported_seldom() {
+        let mut state = state();
+        let mut both = BTreeMap::from([(NodeId(1), counted(9, [2, 3])), (NodeId(2), counted(8, [1, 0]))]);
+        for report in reports(&state, &both, fixture::NOW) {
+            fixture::apply(&mut state, fixture::NOW, report);
+        }
+        both.get_mut(&NodeId(1)).expect("counted").idle_at = [(endpoint(2), 2)].into();
+        assert_eq!(reports(&state, &both, fixture::NOW), []);
+        let later = UnixMillis(fixture::NOW.0 + 3000);
+        for report in reports(&state, &both, later) {
+            fixture::apply(&mut state, later, report);
+        }
+        let idle = state
+            .drains()
+            .map(|drain| (drain.metadata.name.as_str(), drain.details().idle));
+        assert_eq!(Vec::from_iter(idle), [("both", 2), ("node", 0), ("one", 0)]);
+    }
+
+    #[test]
     fn unchanged_and_missing_counts_are_kept() {
         let mut state = state();
         let both: BTreeMap<NodeId, Counted> = [(NodeId(1), counted(9, [2, 3])), (NodeId(2), counted(8, [1, 0]))]
             .into_iter()
             .collect();
-        for report in reports(&state, &both) {
+        for report in reports(&state, &both, fixture::NOW) {
             fixture::apply(&mut state, fixture::NOW, report);
         }
         assert_eq!(reported(&state, &both), BTreeMap::new());

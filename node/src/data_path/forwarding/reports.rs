@@ -1,13 +1,15 @@
 //! Feeds the forwarder's reports to passive health checks, the diagnosis and the desired pins.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use guideway_dataplane::ExternalReporter;
+use guideway_dataplane::{ExternalReporter, FlowOutcome};
 use guideway_forwarding::{Event, Failure, Observer, PinMove, Reason, Report};
 use guideway_model::diagnosis::{Basis, Cause, Counts, Subject};
 use guideway_model::node::Protocol;
-use guideway_model::plan::ListenerName;
+use guideway_model::plan::{Entry, ListenerName, Pool};
+use guideway_model::resource::ForwardingMode;
 use tokio::sync::Notify;
 
 type FailureCounts = BTreeMap<(Arc<ListenerName>, Arc<str>), Counts>;
@@ -57,23 +59,38 @@ impl Reports {
         self.symptoms.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn note_attempt(&self, report: &Report) {
+    fn note_outcome(&self, report: &Report) {
         let row = &report.row;
-        let was_accepted = match report.event {
-            Event::Connected(_) => true,
-            Event::Transferred([_, replies]) if replies > 0 && row.id.protocol == Protocol::Udp => true,
-            Event::AttemptFailed(_) | Event::Redispatched(_) => false,
-            Event::Transferred(_)
-            | Event::Refused(_)
-            | Event::Opened
-            | Event::Resumed
-            | Event::Closed(_)
-            | Event::Released => return,
+        let Some((pool, endpoint)) = report.pool.as_ref().zip(row.endpoint) else {
+            return;
         };
-        if let Some((pool, endpoint)) = report.pool.as_ref().zip(row.endpoint) {
-            self.reporter.note_attempt((&row.route, pool), endpoint, was_accepted);
+        let route = (&row.route, pool);
+        let note = |outcome| self.reporter.note_flow(route, endpoint, outcome);
+        match (row.id.protocol, report.event) {
+            (Protocol::Tcp, Event::Connected(_)) => self.reporter.note_attempt(route, endpoint, true),
+            (Protocol::Tcp, Event::AttemptFailed(_) | Event::Redispatched(_)) => {
+                self.reporter.note_attempt(route, endpoint, false)
+            }
+            (Protocol::Udp, Event::Opened) if row.packets[1] == 0 && sees_replies(report, pool, endpoint) => {
+                note(FlowOutcome::Opened(row.client));
+            }
+            (Protocol::Udp, Event::Transferred([_, (1..)]) | Event::Answered) => {
+                note(FlowOutcome::Replied);
+                note(FlowOutcome::Succeeded);
+            }
+            (Protocol::Udp, Event::Unreachable) => note(FlowOutcome::Refused(row.client)),
+            _ => {}
         }
     }
+}
+
+/// Whether the endpoint is expected to answer a UDP flow, through a node.
+fn sees_replies(report: &Report, pool: &Pool, endpoint: SocketAddr) -> bool {
+    let entry = pool
+        .entry(endpoint)
+        .and_then(|entry| pool.entries.get(usize::from(entry)));
+    let is_two_way = matches!(entry, Some(Entry::Endpoint { upstream, .. }) if !upstream.settings.udp.one_way);
+    is_two_way && report.row.forwarding() == ForwardingMode::Nat
 }
 
 impl Observer for Reports {
@@ -102,7 +119,7 @@ impl Observer for Reports {
             }
         }
         drop(symptoms);
-        reports.iter().for_each(|report| self.note_attempt(report));
+        reports.iter().for_each(|report| self.note_outcome(report));
     }
 }
 
@@ -116,7 +133,12 @@ fn count_failure(counts: &mut Counts, report: &Report) {
         Event::Opened if report.row.id.protocol == Protocol::Udp => (Some(Basis::Attempts), None),
         Event::Closed(_) => (Some(Basis::Sessions), None),
         Event::Refused(reason) => (Some(Basis::Sessions), cause_of(reason)),
-        Event::Opened | Event::Transferred(_) | Event::Resumed | Event::Released => (None, None),
+        Event::Opened
+        | Event::Transferred(_)
+        | Event::Resumed
+        | Event::Released
+        | Event::Unreachable
+        | Event::Answered => (None, None),
     };
     if let Some(basis) = basis {
         counts.of[basis as usize] += 1;

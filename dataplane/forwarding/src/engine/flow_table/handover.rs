@@ -122,6 +122,9 @@ impl FlowTable {
             flags |= flag::KNOWN[direction] | (u32::from(connection.has_ended[direction]) * flag::FIN[direction]);
         }
         flags |= u32::from(connection.has_ended[FROM_ENDPOINT]) * flag::ENDPOINT_FIRST;
+        flags |= u32::from(
+            !connection.is_answered && cell.bytes[FROM_ENDPOINT].load(Relaxed) == connection.bytes[FROM_ENDPOINT],
+        ) * flag::REQUESTED;
         cell.ack.store(client.next_to_send, Relaxed);
         cell.ifindex.store(of_client.ifindex, Relaxed);
         cell.created.store(now() - nanoseconds(connection.age), Relaxed);

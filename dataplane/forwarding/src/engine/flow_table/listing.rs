@@ -7,7 +7,7 @@ use std::time::Duration;
 use guideway_plan::resource::ForwardingMode;
 use guideway_plan::session::{LocalSessionId, Performance, SessionDetail, SessionRow, SessionState};
 
-use crate::abi::{Flow, flag, mode};
+use crate::abi::{FROM_CLIENT, FROM_ENDPOINT, Flow, flag, mode};
 use crate::engine::peers::is_open;
 use crate::engine::services::{Names, Service};
 use crate::engine::{Engine, FlowTable, Inputs, Program, Running, now, number};
@@ -30,6 +30,13 @@ fn id(slot: u32, flow: &Flow) -> LocalSessionId {
         index: slot,
         generation: (flow.mapping.id >> 32) as u32,
     }
+}
+
+/// Whether the endpoint has sent the last data or its FIN, or the client has sent nothing.
+fn is_answered(flow: &Flow) -> bool {
+    let has_replied = !flow.has(flag::REQUESTED) && flow.bytes[FROM_ENDPOINT] > 0;
+    let is_open = flow.is_tcp() && flow.mapping.mode == mode::NAT && !flow.has(flag::HALF_OPEN);
+    is_open && (has_replied || flow.bytes[FROM_CLIENT] == 0 || flow.has(flag::FIN[FROM_ENDPOINT]))
 }
 
 fn source(flow: &Flow) -> Option<SocketAddr> {
@@ -67,6 +74,7 @@ pub(in crate::engine) fn row(
         bytes: flow.bytes,
         packets: flow.packets,
         handover: None,
+        is_answered: is_answered(flow),
     }
 }
 
@@ -98,7 +106,7 @@ impl FlowTable {
         self.reports.last_mut()
     }
 
-    fn session_row(&self, inputs: &Inputs, slot: u32, flow: &Flow, now: i64) -> SessionRow {
+    pub(super) fn session_row(&self, inputs: &Inputs, slot: u32, flow: &Flow, now: i64) -> SessionRow {
         self.handovers.label(self.flow_row(inputs, slot, flow, now), flow)
     }
 
@@ -122,7 +130,7 @@ impl FlowTable {
 }
 
 /// The flow in a slot, if it is a session of this node. One that the next sweep takes over counts, so that a drain never misses it.
-fn session(program: &Program, inputs: &Inputs, slot: u32) -> Option<Flow> {
+pub(super) fn session(program: &Program, inputs: &Inputs, slot: u32) -> Option<Flow> {
     open_flow(program, slot).filter(|flow| flow.carrier == number(inputs.config.node) || inputs.adopts(flow))
 }
 
@@ -165,7 +173,7 @@ impl Engine {
     }
 
     /// A session's slot and flow.
-    fn find(&self, wanted: LocalSessionId) -> Option<(u32, Flow)> {
+    pub(super) fn find(&self, wanted: LocalSessionId) -> Option<(u32, Flow)> {
         let running = self.running.as_ref()?;
         if let Some(slot) = running.flows.handovers.slot(wanted) {
             return Some((slot, session(&running.program, &self.inputs, slot)?));

@@ -139,6 +139,12 @@ impl FlowTable {
 /// Merges bytes, packets and sequence numbers into `cell`. Returns the flags to add.
 fn merge_counters(cell: &Slot, tracked: &mut Tracked, own: &Flow, remote: &Flow) -> u32 {
     let mut added = 0;
+    // A node that has seen all of this node's packets, and more, knows better whose turn it is.
+    let is_ahead = (0..2).all(|side| remote.packets[side] >= own.packets[side]) && remote.packets != own.packets;
+    if is_ahead && !remote.has(flag::HALF_OPEN) {
+        cell.flags.fetch_and(remote.flags | !flag::REQUESTED, Relaxed);
+        added |= remote.flags & flag::REQUESTED;
+    }
     for direction in [FROM_CLIENT, FROM_ENDPOINT] {
         let known = flag::KNOWN[direction];
         let bytes = merged_bytes(own, remote, direction);

@@ -12,7 +12,7 @@ use crate::engine::source_choice::SourceChoice;
 use crate::engine::{Engine, FlowTable, Inputs, Program, now, number};
 use crate::kernel::{DirtySlots, Slot};
 use crate::lifetime::{self, FlowSettings, SECOND, Situation, Verdict};
-use crate::session::{Event, Failure, Reason};
+use crate::session::Event;
 
 /// Slots that are swept under one lock.
 const SLICE: u32 = 64 * DirtySlots::WORD;
@@ -275,10 +275,8 @@ impl FlowTable {
         }
         self.takeovers.observe(slot, &flow, before, now);
         let is_verified = is_live && verify_handshake(inputs, slot, &mut flow, now, operations);
-        let service = self
-            .handovers
-            .service(inputs, &flow)
-            .filter(|_| !flow.is_affinity_entry() && !flow.is_quic());
+        let is_session = !flow.is_affinity_entry() && !flow.is_quic();
+        let service = self.handovers.service(inputs, &flow).filter(|_| is_session);
         inputs.mark_leased(cell, &mut flow, service);
         let is_carrier = flow.carrier == own && !flow.has(flag::CLOSED);
         let is_promoted = is_live && promote(cell, &mut flow);
@@ -290,10 +288,12 @@ impl FlowTable {
             program.ensure_hop(&flow);
         } else {
             self.account(program, slot, &flow, service, is_carrier, operations);
+            if let Some(event) = datagram_outcome(&flow, before).filter(|_| is_carrier) {
+                self.report(slot, &flow, service, event);
+            }
         }
         if flow.is_handed_over() {
-            self.handovers
-                .update_permits(inputs, &flow, service.filter(|_| is_carrier && is_live), is_carrier);
+            (self.handovers).update_permits(inputs, &flow, service.filter(|_| is_carrier && is_live), is_carrier);
         }
         if flow.has(flag::UNLINKED) {
             if is_carrier && !flow.is_affinity_entry() {
@@ -301,7 +301,7 @@ impl FlowTable {
             }
             return self.free_soon(slot, now);
         }
-        let terms = inputs.flow_settings(&flow, service);
+        let terms = inputs.terms_of_visit(&flow, before, service);
         let situation = self.situation(slot, now, is_carrier);
         match lifetime::judge(&flow, &terms, &situation) {
             Verdict::Forget => operations.push(Operation::on(Code::Unlink, slot)),
@@ -314,14 +314,12 @@ impl FlowTable {
                 tracked.state |= if is_active && is_live { state::UNREPORTED } else { 0 };
                 let is_orphan = is_live && now < flow.created + YOUNG && inputs.is_lost(flow.carrier);
                 let relays = is_orphan && tracked.set(state::RELAYED, true);
-                let has_changed = is_verified || (is_active && is_live && before & flag::CHANGED != 0);
-                let is_urgent = takes_over || relays || has_changed || is_promoted;
+                let has_changed = is_active && is_live && before & flag::CHANGED != 0;
+                let is_urgent = takes_over || relays || has_changed || is_verified || is_promoted;
                 due = due.min(program.retransmit_syn(&flow, now));
                 due = due.min(self.replicate(slot, &flow, &terms, &situation, is_urgent));
                 if is_carrier && flow.has(flag::STICKY) {
-                    operations.push(Operation::on(Code::RefreshAffinity, slot));
-                    due = due
-                        .min(now + i64::from(service.map_or(u32::MAX, Service::affinity_seconds).max(1)) * SECOND / 4);
+                    due = due.min(now + refresh_affinity(slot, service, operations));
                 }
                 Tracked::of(&mut self.tracked, slot).due =
                     tenths(due.min(now + if is_active { ACTIVE_INTERVAL } else { IDLE_INTERVAL })) + 1;
@@ -434,24 +432,6 @@ impl FlowTable {
         has_changed
     }
 
-    /// The program has given the flow's tuple to a new flow.
-    fn close_replaced(
-        &mut self,
-        program: &mut Program,
-        inputs: &Inputs,
-        slot: u32,
-        flow: &Flow,
-        operations: &mut Vec<Operation>,
-    ) {
-        let reason = match (flow.has(flag::REDISPATCHED), flow.is_tcp()) {
-            (true, true) => Reason::ConnectFailed,
-            (_, false) => Reason::EndpointGone,
-            (false, true) if flow.has(flag::FIN[FROM_CLIENT]) => lifetime::ending(flow).unwrap_or(Reason::ClientFin),
-            (false, true) => lifetime::ending(flow).unwrap_or(Reason::ClientRst),
-        };
-        self.close(program, inputs, slot, flow, reason, operations);
-    }
-
     /// Schedules the freeing of closed flows that were just unlinked, without another visit.
     fn free_unlinked(&mut self, program: &Program, done: &[Operation]) {
         let now = now();
@@ -470,72 +450,20 @@ impl FlowTable {
         tracked.state |= state::FREEING;
         tracked.due = tenths(now + GRACE) + 1;
     }
+}
 
-    /// Ends a session that this node carries, here and on the peers.
-    pub(in crate::engine) fn close(
-        &mut self,
-        program: &mut Program,
-        inputs: &Inputs,
-        slot: u32,
-        flow: &Flow,
-        reason: Reason,
-        operations: &mut Vec<Operation>,
-    ) {
-        let Some(cell) = program.kernel.slots.get(slot) else {
-            return;
-        };
-        self.takeovers.remove(slot);
-        let lingers = flow.is_tcp() && !flow.has(flag::HALF_OPEN | flag::UNLINKED);
-        let has_ended = lifetime::ending(flow).is_some();
-        // After Overload the connection goes on without its flow.
-        let aborts = lingers && !has_ended && !matches!(reason, Reason::ClientFin | Reason::Overload);
-        let fails_client = flow.is_pending() && !flow.has(flag::UNLINKED | flag::RST[FROM_CLIENT]);
-        let has_expired =
-            !has_ended && matches!(reason, Reason::IdleTimeout | Reason::ClientFin | Reason::ConnectFailed);
-        let flags = flag::CLOSED | if aborts { flag::ABORTED } else { 0 } | if has_expired { flag::EXPIRED } else { 0 };
-        cell.seen.store(now(), Relaxed);
-        Tracked::of(&mut self.tracked, slot).reported = tenths(now());
-        cell.flags.fetch_or(flags | flag::CHANGED, Relaxed);
-        program.kernel.dirty.mark(slot);
-        if !flow.has(flag::UNREPLICATED) {
-            let flags = flow.flags | flags;
-            self.stream.log.push(now(), Flow { flags, ..*flow });
-        }
-        if flow.has(flag::STICKY) {
-            operations.push(Operation::on(Code::RefreshAffinity, slot));
-        }
-        operations.push(Operation::on(if lingers { Code::Release } else { Code::Unlink }, slot));
-        if (aborts || fails_client) && inputs.cluster.holds(flow.mapping.client.destination().ip()) {
-            program.reset_both_sides(flow);
-        }
-        let service = self.handovers.service(inputs, flow);
-        self.handovers.update_permits(inputs, flow, None, false);
-        let failure = failure(flow, reason, &self.lost_endpoints);
-        if let Some(failure) = failure {
-            let event = if flow.has(flag::REDISPATCHED) {
-                Event::Redispatched
-            } else {
-                Event::AttemptFailed
-            };
-            self.report(slot, flow, service, event(failure));
-        }
-        // A handshake that the client did not finish was no session, as with the proxy.
-        let has_failed = failure.is_some() && flow.is_tcp() && !flow.has(flag::REDISPATCHED);
-        if has_failed {
-            self.report(slot, flow, service, Event::Opened);
-        }
-        let reason = program.close_reason(slot, flow, reason);
-        let reason = self.orphans.close_reason(slot, flow, reason);
-        let duration = self.orphans.duration(slot, flow).or(lifetime::duration(flow, reason));
-        let fin_bytes = self.orphans.fin_bytes(slot, flow, reason);
-        let end = self.orphans.last_event(slot, flow, reason);
-        if (self.set_open(slot, false) || has_failed)
-            && let Some(report) = self.report(slot, flow, service, end)
-        {
-            report.performance = program.performance(slot, flow);
-            report.row.age = duration.unwrap_or(report.row.age);
-            report.row.bytes[FROM_CLIENT] -= fin_bytes.min(report.row.bytes[FROM_CLIENT]);
-        }
+/// Renews the affinity entry of a flow's client. Returns how soon that is due again.
+fn refresh_affinity(slot: u32, service: Option<&Service>, operations: &mut Vec<Operation>) -> i64 {
+    operations.push(Operation::on(Code::RefreshAffinity, slot));
+    i64::from(service.map_or(u32::MAX, Service::affinity_seconds).max(1)) * SECOND / 4
+}
+
+/// What a change of a UDP flow shows about its endpoint, beyond the bytes that have passed this node.
+fn datagram_outcome(flow: &Flow, before: u32) -> Option<Event> {
+    match before & flag::CHANGED != 0 && !flow.is_tcp() {
+        true if flow.has(flag::REFUSED) => Some(Event::Unreachable),
+        true if flow.packets[FROM_ENDPOINT] > 0 && !flow.has(flag::SEEN[FROM_ENDPOINT]) => Some(Event::Answered),
+        true | false => None,
     }
 }
 
@@ -576,24 +504,4 @@ fn verify_handshake(inputs: &Inputs, slot: u32, flow: &mut Flow, now: i64, opera
         operations.push(Operation::on(Code::Establish, slot));
     }
     is_complete
-}
-
-/// How the endpoint failed, if it did. With DirectReturn only a retransmitted SYN shows that.
-fn failure(flow: &Flow, reason: Reason, lost: &BTreeSet<SocketAddr>) -> Option<Failure> {
-    if flow.has(flag::INCONCLUSIVE) && !flow.has(flag::REFUSED) {
-        return None;
-    }
-    // Otherwise the answer may have passed a node that is lost.
-    let is_silent = flow.term == 0 && !flow.has(flag::KNOWN[FROM_ENDPOINT] | flag::UNVERIFIED_ACK);
-    let is_refused_datagram = !flow.is_tcp() && flow.has(flag::REFUSED) && flow.packets[FROM_ENDPOINT] == 0;
-    let is_unanswered =
-        reason == Reason::ConnectFailed && flow.mapping.mode == mode::NAT && (is_silent || flow.has(flag::REFUSED));
-    // The sweep sets that flag too, in the UDP flows of a lost endpoint.
-    let is_refused = flow.has(flag::REFUSED) && (flow.is_tcp() || !lost.contains(&flow.mapping.reply.source()));
-    let kind = if is_refused {
-        Failure::Refused
-    } else {
-        Failure::TimedOut
-    };
-    (flow.has(flag::REDISPATCHED) || is_unanswered || is_refused_datagram).then_some(kind)
 }

@@ -11,7 +11,7 @@ use guideway_resources::settings::{Algorithm, LimitScope};
 
 use crate::flow::FlowKey;
 use crate::pin::{PinKey, Pins, PoolNumber};
-use crate::plan::{Choice, EndpointPhase, Entry, KeyKind, Pool, Why};
+use crate::plan::{Choice, EndpointPhase, Entry, KeyKind, Pool, Upstream, Why};
 
 /// The algorithm of a pool. Whichever it is, the tables reject the share of invalid backendRefs and order redispatch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -67,6 +67,13 @@ impl Balancing {
     }
 }
 
+impl Upstream {
+    /// Whether nodes probe the endpoint.
+    pub fn has_active_check(&self) -> bool {
+        (self.check.as_ref()).is_some_and(|check| !matches!(check.probe, Probe::Sessions | Probe::Agent))
+    }
+}
+
 impl Pool {
     /// Whether a connection leaves an endpoint that is at its connection limit, instead of queueing there.
     pub fn overflows(&self) -> bool {
@@ -108,7 +115,9 @@ impl Pool {
 
     /// Whether client-IP affinity sends new sessions of its clients to an entry.
     pub fn keeps_clients(&self, entry: u16) -> bool {
-        self.is_ready(entry) || (self.is_standby(entry) && self.serves(entry))
+        self.is_ready(entry)
+            || (self.is_standby(entry) && self.serves(entry))
+            || self.kept.binary_search(&entry).is_ok()
     }
 
     /// The same choice, with the reason [`Why::Standby`] if the tables or the algorithm selected a standby endpoint.
@@ -171,9 +180,7 @@ impl Pool {
     /// Whether any endpoint has an active health check. Then only the cluster's verdict moves a client, and a redispatch does not.
     pub fn has_active_check(&self) -> bool {
         self.entries.iter().any(|entry| match entry {
-            Entry::Endpoint { upstream, .. } => {
-                (upstream.check.as_ref()).is_some_and(|check| !matches!(check.probe, Probe::Sessions | Probe::Agent))
-            }
+            Entry::Endpoint { upstream, .. } => upstream.has_active_check(),
             Entry::Reject { .. } => false,
         })
     }

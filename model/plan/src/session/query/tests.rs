@@ -37,6 +37,7 @@ fn row(index: u32) -> SessionRow {
         bytes: [1000, 24],
         packets: [0, 0],
         handover: None,
+        is_answered: false,
     }
 }
 

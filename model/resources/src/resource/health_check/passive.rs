@@ -71,6 +71,7 @@ impl PassiveHealthCheck {
             longest_ejection: longest.max(ejection),
             most_percent: limit.min(100u8.saturating_sub(panic_threshold.unwrap_or(0))),
             ignores_resets: self.ignore_resets,
+            is_implicit: false,
         }
     }
 

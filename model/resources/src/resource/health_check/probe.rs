@@ -44,6 +44,8 @@ pub enum ActiveHealthCheckType {
     /// A Galera server: a login as the user `guideway`, who must exist without a password, and a query of its state. Only `Synced` passes.
     /// It uses TLS if the server offers it, and `tls` makes that mandatory.
     Galera,
+    /// An NTP request. A server whose clock is not synchronized fails.
+    NTP,
 }
 
 /// A call of `grpc.health.v1.Health/Check`, which must return `SERVING`.
@@ -194,6 +196,7 @@ impl ActiveHealthCheck {
             ActiveHealthCheckType::MySQL => Probe::MySql,
             ActiveHealthCheckType::QUIC => Probe::Quic,
             ActiveHealthCheckType::Galera => Probe::Galera,
+            ActiveHealthCheckType::NTP => Probe::Ntp,
         }
     }
 
@@ -256,9 +259,9 @@ impl ActiveHealthCheck {
 
     /// Rejects TLS and PROXY settings that the probe's protocol cannot use.
     fn check_transport(&self, path: &str, errors: &mut FieldErrors) {
-        use ActiveHealthCheckType::{DNS, MySQL, PostgreSQL, QUIC, UDP};
+        use ActiveHealthCheckType::{DNS, MySQL, NTP, PostgreSQL, QUIC, UDP};
         let shown = ShownVariant(self.check_type);
-        if self.tls.is_some() && matches!(self.check_type, UDP | DNS | QUIC | PostgreSQL | MySQL) {
+        if self.tls.is_some() && matches!(self.check_type, UDP | DNS | NTP | QUIC | PostgreSQL | MySQL) {
             errors.forbidden(
                 format!("{path}.tls"),
                 format_args!(
@@ -266,7 +269,9 @@ impl ActiveHealthCheck {
                 ),
             );
         }
-        if self.proxy_protocol == Some(HealthCheckProxyProtocol::V1) && matches!(self.check_type, UDP | DNS | QUIC) {
+        if self.proxy_protocol == Some(HealthCheckProxyProtocol::V1)
+            && matches!(self.check_type, UDP | DNS | NTP | QUIC)
+        {
             errors.forbidden(
                 format!("{path}.proxyProtocol"),
                 format_args!("must not be V1 with type {shown}, because only V2 supports datagrams"),

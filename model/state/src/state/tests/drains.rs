@@ -1,5 +1,6 @@
 //! Tests Drain targets, admission and progress.
 
+mod affinity;
 mod deadlines;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,6 +76,7 @@ fn report(world: &mut World, name: &str, remaining: &[(u64, u64)]) -> Outcome {
     let uid = get(world, name).metadata.uid.clone();
     let remaining = remaining.iter().map(|(node, sessions)| (NodeId(*node), *sessions));
     world.apply(Command::ReportDrain {
+        details: Default::default(),
         name: name.to_owned(),
         uid,
         remaining: remaining.collect(),
@@ -419,7 +421,10 @@ fn reports_update_drain_progress() {
     assert_eq!(remaining, [("a", 7), ("b", 13)], "non-members are ignored");
     assert_eq!(status.estimated_end, None, "an estimate needs two reports");
     assert_eq!(conditions(&world, "d")[1], "Drained=False/Draining");
-    assert_eq!(status.conditions[1].message, "20 sessions are left: 7 on a, 13 on b");
+    assert_eq!(
+        status.conditions[1].message,
+        "20 sessions are left: 7 on a, 13 on b; 20 busy (spec.deadline with atDeadline: Close would cut them)"
+    );
     // Four fewer in one second: the other sixteen take four.
     report(&mut world, "d", &[(1, 6), (2, 10)]);
     let end = get(&world, "d").status.estimated_end;
@@ -443,6 +448,7 @@ fn reports_update_drain_progress() {
     assert_eq!(get(&world, "d").status.phase, DrainPhase::Draining);
 
     let stale = Command::ReportDrain {
+        details: Default::default(),
         name: "d".to_owned(),
         uid: guideway_resources::meta::Uid("another".to_owned()),
         remaining: BTreeMap::new(),
@@ -450,6 +456,7 @@ fn reports_update_drain_progress() {
     assert!(matches!(refused(world.apply(stale)), Refusal::Conflict { .. }));
     world.apply(deletion(Kind::Drain, "", "d"));
     let late = Command::ReportDrain {
+        details: Default::default(),
         name: "d".to_owned(),
         uid: guideway_resources::meta::Uid("another".to_owned()),
         remaining: BTreeMap::new(),

@@ -48,7 +48,13 @@ impl Step {
                 Command::Together(commands.collect())
             }
             // The strategy cannot know the Drain's UID.
-            Command::ReportDrain { name, uid, remaining } => Command::ReportDrain {
+            Command::ReportDrain {
+                name,
+                uid,
+                remaining,
+                details,
+            } => Command::ReportDrain {
+                details,
                 uid: state
                     .get(&key(Kind::Drain, "", &name))
                     .map_or(uid, |drain| drain.meta().uid.clone()),
@@ -352,6 +358,7 @@ fn named() -> impl Strategy<Value = Command> {
 fn reported() -> impl Strategy<Value = Command> {
     let remaining = prop::collection::btree_map((1_u64..4).prop_map(NodeId), select(vec![0_u64, 0, 7]), 0..3);
     (select(vec!["d1", "d2"]), remaining).prop_map(|(name, remaining)| Command::ReportDrain {
+        details: Default::default(),
         name: name.to_owned(),
         uid: Uid::default(),
         remaining,
