@@ -1,5 +1,7 @@
 //! Promise: `guideway drain` returns when no session is left and closes none unless asked to; `undrain` reverses it.
 
+use std::io::{Read, Write};
+
 use guideway_chaos_tests::command_line::CommandLine;
 use guideway_chaos_tests::process::Process;
 use guideway_chaos_tests::workload::traffic::{Answer, Session};
@@ -117,4 +119,37 @@ pub(crate) fn a_node_is_drained_by_name(cluster: &Cluster) {
     assert!(drain.wait().success(), "{}", drain.tail());
     assert_eq!(service.cli.must("undrain node-1").out, "node node-1 is in service\n");
     wait_readyz(200);
+}
+
+pub(crate) fn a_drain_says_what_it_waits_for_and_closes_idle_sessions(cluster: &Cluster) {
+    let service = Service::start(cluster);
+    let (cli, red) = (&service.cli, service.endpoints[0].address());
+    cli.fails(6, "drain node-1 --keep-affinity", "must not be Keep for a node");
+    for target in [red.to_string(), "node-1".to_owned()] {
+        let (mut idle, mut busy) = (service.session_to_red(), service.session_to_red().into_stream());
+        idle.echo("answered").expect("an echo");
+        // The endpoint answers whole lines.
+        busy.write_all(b"half a").expect("room");
+        let mut drain = cli.start(&format!("drain {target}"));
+        wait_for_output(
+            &drain,
+            "1 busy (--close-after DURATION would cut them); 1 idle (--close-idle DURATION would close them)",
+        );
+        let notes = cli.must(&format!("drain {target} --close-idle 100ms --no-wait")).err;
+        assert!(
+            notes.contains("open transaction") && notes.contains("DirectReturn"),
+            "{notes}"
+        );
+        assert_eq!(idle.into_stream().read(&mut [0]).expect("a FIN"), 0);
+        wait_for_output(&drain, "1 sessions are left: 1 on node-1; 1 busy");
+        busy.write_all(b" line\n").expect("still open");
+        let mut answer = String::new();
+        busy.read_to_string(&mut answer).expect("the answer and a FIN");
+        assert!(
+            answer.contains("half a line") && drain.wait().success(),
+            "{answer}: {}",
+            drain.tail()
+        );
+        cli.must(&format!("undrain {target}"));
+    }
 }

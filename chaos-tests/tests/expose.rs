@@ -61,6 +61,43 @@ pub(crate) fn a_tcp_service_is_exposed_updated_and_deleted(cluster: &Cluster) {
     cluster.wait_traffic(&[0, 1, 2], port, "a closed port", |answer| *answer == Answer::Refused);
 }
 
+pub(crate) fn servers_are_added_and_removed_one_at_a_time(cluster: &Cluster) {
+    let (cli, port) = (CommandLine::new(cluster.kubeconfig()), cluster.free_port());
+    let expose = |flags: &str| cli.must(&format!("expose db --no-wait {flags}")).err;
+    let endpoints = || {
+        let spec = cli.json("backend db")["spec"].take();
+        let all = spec["endpoints"].as_array().into_iter().flatten();
+        let all = all.map(|one| format!("{}:{} {}", one["ip"].as_str().unwrap_or(""), one["port"], one["weight"]));
+        (
+            all.collect::<Vec<_>>().join(", "),
+            spec["healthCheck"]["sessionsOnDown"] == "Close",
+        )
+    };
+    let [a, b, c] = [0, 1, 2].map(|number| cluster.addresses().endpoint(number));
+    expose(&format!(
+        "--port {port} --to {a}:81 --to {b}:81 --weight {b}=5 --close-on-down"
+    ));
+    assert!(!expose(&format!("--add {c} --add {b}")).contains("removed"));
+    assert_eq!(endpoints(), (format!("{a}:81 1, {b}:81 5, {c}:81 1"), true));
+    assert!(expose(&format!("--remove {a} --check redis")).contains(&format!("removed from the service: {a}:81\n")));
+    assert_eq!(endpoints(), (format!("{b}:81 5, {c}:81 1"), true));
+
+    let fails = |flags: &str, text: &str| cli.fails(2, &format!("expose db {flags}"), text);
+    fails(
+        &format!("--remove {a}"),
+        &format!("no such endpoint; it has [{b}:81, {c}:81]"),
+    );
+    fails(&format!("--remove {b} --remove {c}"), "would leave no endpoint");
+    fails("--check none", "--close-on-down needs TCP and an active health check");
+
+    let replaced = expose(&format!("--to {a}:81 --reset close-on-down"));
+    assert!(
+        replaced.contains(&format!("{b}:81, {c}:81; --to replaces the list")),
+        "{replaced}"
+    );
+    assert_eq!(endpoints(), (format!("{a}:81 1"), false));
+}
+
 pub(crate) fn udp_and_tls_services_share_a_port_number(cluster: &Cluster) {
     let (cli, addresses) = (CommandLine::new(cluster.kubeconfig()), cluster.addresses());
     let port = cluster.free_port();

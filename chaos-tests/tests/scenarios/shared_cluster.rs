@@ -45,6 +45,7 @@ fn routes() {
                 Cluster::case(cluster_limits::standby_overflow_waits_for_the_whole_limit),
                 Cluster::case(cluster_limits::least_connections_counts_every_node),
                 Cluster::case(expose::a_tcp_service_is_exposed_updated_and_deleted),
+                Cluster::case(expose::servers_are_added_and_removed_one_at_a_time),
                 Cluster::case(expose::udp_and_tls_services_share_a_port_number),
                 Cluster::case(expose::a_dry_run_prints_manifests_that_serve),
                 Cluster::case(gateway_tls::upstream_tls_presents_the_gateway_certificate),
@@ -66,6 +67,7 @@ fn drains_and_health() {
             1,
             [
                 Cluster::case(drain_command::an_endpoint_is_drained_with_progress_and_undrained),
+                Cluster::case(drain_command::a_drain_says_what_it_waits_for_and_closes_idle_sessions),
                 Cluster::case(drain_command::a_node_is_drained_by_name),
                 Cluster::case(drain_command::a_running_drain_is_cancelled_or_given_a_deadline),
                 Cluster::case(health::flapping_endpoint_is_damped),

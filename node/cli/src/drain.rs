@@ -21,6 +21,7 @@ use super::wait::{self, Progress, WaitError, condition, message, report};
 const DRAINS: &str = "/apis/guideway.dev/v1alpha1/drains";
 
 #[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("closing").args(["close_after", "close_idle"]).multiple(true))]
 pub(super) struct DrainArgs {
     /// An endpoint as IP:PORT, every port of a server as IP, or the name of a node
     #[arg(value_parser = target)]
@@ -28,8 +29,15 @@ pub(super) struct DrainArgs {
     /// Close the sessions that remain this long after the drain began. Default: never close them
     #[arg(long, value_name = "DURATION", value_parser = wait::duration_text)]
     close_after: Option<String>,
+    /// Close each TCP session with a FIN once the server has answered and nothing has passed for this long. It cannot see an open
+    /// transaction, and closes no DirectReturn session
+    #[arg(long, value_name = "DURATION", value_parser = wait::duration_text)]
+    close_idle: Option<String>,
+    /// Let clients with affinity for the server reconnect to it, until their affinity expires or --close-after has passed
+    #[arg(long)]
+    keep_affinity: bool,
     /// Sessions to close per second, across the cluster. Default: 50
-    #[arg(long, value_name = "N", requires = "close_after", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    #[arg(long, value_name = "N", requires = "closing", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rate: Option<u32>,
     /// Drain even the last healthy endpoint of a route, or the last live node
     #[arg(long)]
@@ -49,6 +57,8 @@ pub(super) struct DrainArgs {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Setting {
     CloseAfter,
+    CloseIdle,
+    KeepAffinity,
     Rate,
     Force,
 }
@@ -77,7 +87,7 @@ pub(super) enum Target {
 /// Why a target was not drained or undrained.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DrainError {
-    #[error("{}", .0.message().replace("set spec.force", "use --force"))]
+    #[error("{}", with_flags(&.0.message()))]
     Request(#[from] RequestError),
     #[error(
         "{problem}; `guideway get backends,endpointslices -A` lists endpoints, and `guideway get nodes` lists nodes"
@@ -109,6 +119,11 @@ pub(super) async fn drain(client: &Client, args: &DrainArgs) -> Result<String, D
     paths.extend(new.iter().map(path_of));
     for path in &paths[..existing] {
         client::warn(&client.merge_patch(path, &args.patch()).await?.1);
+    }
+    if args.close_idle.is_some() {
+        report(
+            "--close-idle cannot see an open transaction, and closes no DirectReturn session, whose replies pass no node",
+        );
     }
     let lines = |state: &str| {
         String::from_iter(
@@ -265,10 +280,22 @@ async fn poll_drain(client: &Client, path: &str) -> Result<Progress<()>, Request
     if drained["status"] == "True" {
         return Ok(Progress::Done(()));
     }
+    let awaited = with_flags(message(drained));
     Ok(Progress::Pending(match drain["status"]["estimatedEnd"].as_str() {
-        Some(end) => format!("{}; estimated end {end}", message(drained)),
-        None => message(drained).to_owned(),
+        Some(end) => format!("{awaited}; estimated end {end}"),
+        None => awaited,
     }))
+}
+
+/// A message of the API, with this command's flags in place of a Drain's fields.
+fn with_flags(message: &str) -> String {
+    let flags = [
+        ("set spec.force", "use --force"),
+        ("spec.deadline with atDeadline: Close", "--close-after DURATION"),
+        ("spec.closeIdleAfter would", "--close-idle DURATION would"),
+        ("spec.affinity: Move", "--reset keep-affinity"),
+    ];
+    (flags.iter()).fold(message.to_owned(), |text, (field, flag)| text.replace(field, flag))
 }
 
 /// Polls once. When done, returns the target's state.
@@ -316,6 +343,8 @@ impl DrainArgs {
         for (setting, field) in [
             (Setting::CloseAfter, "deadline"),
             (Setting::CloseAfter, "atDeadline"),
+            (Setting::CloseIdle, "closeIdleAfter"),
+            (Setting::KeepAffinity, "affinity"),
             (Setting::Rate, "pace"),
             (Setting::Force, "force"),
         ] {
@@ -332,6 +361,12 @@ impl DrainArgs {
         if let Some(deadline) = &self.close_after {
             spec["deadline"] = json!(deadline);
             spec["atDeadline"] = json!("Close");
+        }
+        if let Some(idle) = &self.close_idle {
+            spec["closeIdleAfter"] = json!(idle);
+        }
+        if self.keep_affinity {
+            spec["affinity"] = json!("Keep");
         }
         if let Some(rate) = self.rate {
             spec["pace"] = json!({ "sessionsPerSecond": rate });

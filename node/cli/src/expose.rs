@@ -39,6 +39,12 @@ pub(super) struct ExposeArgs {
     /// Endpoint, by IP address or DNS name; repeatable, and required for a new service. Without a port, it has those of --port
     #[arg(long = "to", value_name = "HOST[:PORT]", value_parser = endpoint)]
     endpoints: Vec<Value>,
+    /// Add an endpoint to the service, and keep the others; repeatable
+    #[arg(long = "add", value_name = "HOST[:PORT]", value_parser = endpoint, conflicts_with_all = ["endpoints", "dry_run"])]
+    added: Vec<Value>,
+    /// Remove an endpoint, or every endpoint of a server, and keep the others; repeatable. Its TCP connections stay open
+    #[arg(long = "remove", value_name = "HOST[:PORT]", value_parser = endpoint, conflicts_with_all = ["endpoints", "dry_run"])]
+    removed: Vec<Value>,
     /// Share of an endpoint, or of every endpoint of a server, relative to the others; repeatable. Default: 1. With 0 it gets no new
     /// sessions
     #[arg(long = "weight", value_name = "HOST[:PORT]=N", value_parser = weight)]
@@ -68,11 +74,14 @@ pub(super) struct ExposeArgs {
     /// autoAssign, which is shared with other services if none is free; or else the nodes' own
     #[arg(long = "address", value_name = "ADDRESS", value_parser = NonEmptyStringValueParser::new())]
     addresses: Vec<String>,
-    /// Health check: tcp, tls, http, http:PATH, https, https:PATH, grpc, grpc:SERVICE, dns, dns:ZONE, postgresql, mysql, galera, redis,
-    /// mqtt, smtp, quic, passive or none.
+    /// Health check: tcp, tls, http, http:PATH, https, https:PATH, grpc, grpc:SERVICE, dns, dns:ZONE, ntp, postgresql, mysql, galera,
+    /// redis, mqtt, smtp, quic, passive or none.
     /// Default: tcp; with --udp passive, or none with DirectReturn
     #[arg(long, value_name = "TYPE", value_parser = check::parse)]
     check: Option<Check>,
+    /// Close the TCP connections of an endpoint when it fails its health check, so that their clients reconnect to another
+    #[arg(long, conflicts_with = "udp")]
+    close_on_down: bool,
     /// Forwarding mode. Default: that of the IPAddressPool, or else Proxy
     #[arg(long, value_name = "MODE", value_enum, ignore_case = true)]
     forwarding: Option<Forwarding>,
@@ -114,6 +123,9 @@ pub(super) struct ExposeArgs {
     /// The stored objects that the service no longer has: an ACMECertificate, or the routes of other ports.
     #[arg(skip)]
     obsolete: Vec<Value>,
+    /// The stored endpoints that the service no longer has.
+    #[arg(skip)]
+    dropped: Vec<String>,
     /// Whether `guideway apply` has written the objects from an export, so that its fields count as this command's.
     #[arg(skip)]
     is_exported: bool,
@@ -125,6 +137,7 @@ enum Setting {
     Standby,
     Address,
     Check,
+    CloseOnDown,
     Forwarding,
     PreserveClientAddress,
     Quic,
@@ -210,6 +223,14 @@ pub(super) async fn execute(client: &Client, args: &ExposeArgs) -> Result<String
     client::warn(&applied.warnings);
     for (result, object) in &applied.objects {
         wait::report(&format!("{} {result}", readiness::reference(object)));
+    }
+    if !args.dropped.is_empty() {
+        let hint = if args.removed.is_empty() {
+            "; --to replaces the list, and --add extends it"
+        } else {
+            ""
+        };
+        wait::report(&format!("removed from the service: {}{hint}", args.dropped.join(", ")));
     }
     let is_new = applied.objects.first().is_some_and(|(result, _)| result == "created");
     (args.check.iter().filter(|_| is_new).flat_map(Check::log_advice)).for_each(|line| wait::report(line));

@@ -3,11 +3,12 @@
 use serde_json::{Value, json};
 
 /// Values of `healthCheck.active.type` that need no settings.
-const PLAIN: [&str; 11] = [
+const PLAIN: [&str; 12] = [
     "TCP",
     "HTTP",
     "GRPC",
     "DNS",
+    "NTP",
     "PostgreSQL",
     "MySQL",
     "Galera",
@@ -58,12 +59,12 @@ pub(super) fn parse(text: &str) -> Result<Check, String> {
             .find(|known| known.eq_ignore_ascii_case(name))
             .map(Check::Plain),
     };
-    let rule = "must be tcp, tls, http, http:/PATH, https, https:/PATH, grpc, grpc:SERVICE, dns, dns:ZONE, postgresql, mysql, galera, redis, mqtt, smtp, quic, passive or none";
+    let rule = "must be tcp, tls, http, http:/PATH, https, https:/PATH, grpc, grpc:SERVICE, dns, dns:ZONE, ntp, postgresql, mysql, galera, redis, mqtt, smtp, quic, passive or none";
     check.ok_or_else(|| rule.to_owned())
 }
 
 impl Check {
-    /// How to keep the probes out of the server's log.
+    /// How to keep the probes out of the server's log, or within its limits.
     pub(super) fn log_advice(&self) -> &'static [&'static str] {
         match self {
             Check::Plain("PostgreSQL") => &[
@@ -77,6 +78,9 @@ impl Check {
             Check::Plain("MQTT") => {
                 &["Mosquitto logs every probe. To stop that, add to mosquitto.conf: connection_messages false"]
             }
+            Check::Plain("NTP") => &[
+                "Each node probes twice a second. Exempt the nodes from rate limits: `limited` in ntpd, `ratelimit` in chrony.",
+            ],
             _ => &[],
         }
     }

@@ -1,10 +1,11 @@
-//! The flags `--port`, `--to`, `--standby` and `--weight`. An endpoint without a port has the ports of the listeners.
+//! The flags `--port`, `--to`, `--add`, `--remove`, `--standby` and `--weight`. An endpoint without a port has the ports of the listeners.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use serde_json::{Value, json};
 
+use super::check::Check;
 use super::{ExposeArgs, ExposeError};
 use crate::manifest;
 
@@ -61,7 +62,58 @@ pub(super) fn overlap(one: &Value, other: &Value) -> bool {
     ["ip", "hostname"].iter().all(|field| one[field] == other[field]) && (has_any_port || one["port"] == other["port"])
 }
 
+/// An endpoint as the flags take it.
+pub(super) fn shown(endpoint: &Value) -> String {
+    let host = ["ip", "hostname"].iter().find_map(|field| endpoint[field].as_str());
+    let host = host.or(endpoint["srv"]["name"].as_str()).unwrap_or_default();
+    match endpoint["port"].as_u64() {
+        Some(port) if host.contains(':') => format!("[{host}]:{port}"),
+        Some(port) => format!("{host}:{port}"),
+        None => host.to_owned(),
+    }
+}
+
 impl ExposeArgs {
+    /// Applies `--add` and `--remove` to the stored endpoints.
+    pub(super) fn add_and_remove(&mut self) -> Result<(), String> {
+        let has_route_per_port = self.has_route_per_port();
+        // A new server is usually like the others.
+        let ports = BTreeSet::from_iter(self.endpoints.iter().map(|one| one["port"].as_u64()));
+        let usual_port = ports.first().copied().flatten().filter(|_| ports.len() == 1);
+        for removed in &self.removed {
+            let (text, stored) = (shown(removed), self.endpoints.iter().chain(&self.standbys));
+            if !stored.clone().any(|one| overlap(one, removed)) {
+                let all = Vec::from_iter(stored.map(shown)).join(", ");
+                return Err(format!(
+                    "--remove {text}: the service has no such endpoint; it has [{all}]"
+                ));
+            }
+            if has_route_per_port && !removed["port"].is_null() {
+                return Err(format!(
+                    "--remove {text}: omit the port, because each server has all ports of the service"
+                ));
+            }
+            self.endpoints.retain(|one| !overlap(one, removed));
+            self.standbys.retain(|one| !overlap(one, removed));
+        }
+        for mut added in self.added.clone() {
+            if let Some(port) = usual_port.filter(|_| added["port"].is_null()) {
+                added["port"] = json!(port);
+            }
+            self.standbys.retain(|one| !overlap(one, &added));
+            if !self.endpoints.iter().any(|one| overlap(one, &added)) {
+                self.endpoints.push(added);
+            }
+        }
+        if self.endpoints.is_empty() && !self.removed.is_empty() {
+            let delete = self.delete_command();
+            return Err(format!(
+                "--remove would leave no endpoint; give another with --add, or run `{delete}`"
+            ));
+        }
+        Ok(())
+    }
+
     /// Checks the flags, once the omitted ones have their stored values, and gives the endpoints their weights.
     pub(super) fn complete(&mut self) -> Result<(), ExposeError> {
         if let Some(problem) = self.problem() {
@@ -101,6 +153,9 @@ impl ExposeArgs {
         let problem = match self.ports.len() {
             0 => "--port is required for a new service",
             _ if self.endpoints.is_empty() => "--to is required for a new service",
+            _ if self.close_on_down && (self.udp || matches!(self.check, Some(Check::Off | Check::Passive))) => {
+                "--close-on-down needs TCP and an active health check; give another --check, or --reset close-on-down"
+            }
             1 => return None,
             count if count > MAX_PORTS => {
                 return Some(format!(

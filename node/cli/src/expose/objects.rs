@@ -56,6 +56,9 @@ impl ExposeArgs {
             &self.backend_endpoints(),
             check.manifest(&self.hostnames()),
         );
+        if self.close_on_down {
+            backend["spec"]["healthCheck"]["sessionsOnDown"] = json!("Close");
+        }
         if self.single_writer {
             backend["spec"]["singleWriter"] = json!({});
         }

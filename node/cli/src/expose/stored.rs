@@ -9,7 +9,7 @@ use guideway_model::resource::Listener;
 use serde_json::Value;
 
 use super::check::Check;
-use super::endpoints::{overlap, without_port};
+use super::endpoints::{overlap, shown, without_port};
 use super::{ExposeArgs, ExposeError, Forwarding, LABEL, MANAGER, Setting};
 use crate::apply;
 use crate::manifest::{self, Protocol};
@@ -31,6 +31,9 @@ pub(super) async fn fill_omitted(client: &Client, mut args: ExposeArgs) -> Resul
     }
     let routes = routes(client, &args, &gateway).await?;
     fill_endpoints(&mut args, &gateway, &backend, &routes);
+    args.add_and_remove().map_err(ExposeError::Usage)?;
+    args.close_on_down |=
+        own_spec(&backend)["healthCheck"]["sessionsOnDown"] == "Close" && !args.reset.contains(&Setting::CloseOnDown);
     let had_quic = items(&own_spec(&gateway)["listeners"])
         .any(|listener| listener["protocol"] == Listener::QUIC && listener["name"] == "quic-1");
     args.quic |= had_quic && !args.reset.contains(&Setting::Quic);
@@ -58,6 +61,10 @@ pub(super) async fn fill_omitted(client: &Client, mut args: ExposeArgs) -> Resul
         args.check = Some(check(&args, &backend, args.forwarding.or(stored_mode), &hostnames));
     }
     args.complete()?;
+    let endpoints = args.backend_endpoints();
+    let dropped =
+        items(&backend["spec"]["endpoints"]).filter(|stored| !endpoints.iter().any(|one| overlap(one, stored)));
+    args.dropped = dropped.map(shown).collect();
     let wanted = args.routes();
     let is_obsolete = |route: &&Value| {
         wanted
@@ -185,15 +192,22 @@ fn fill_policy(args: &mut ExposeArgs, policy: &Value) {
 
 /// The health check if `--check` is omitted.
 fn check(args: &ExposeArgs, backend: &Value, mode: Option<Forwarding>, stored_hostnames: &[String]) -> Check {
-    let (default, stored) = (args.default_check(mode), own_spec(backend).get("healthCheck").cloned());
+    let (default, mut stored) = (args.default_check(mode), own_spec(backend).get("healthCheck").cloned());
+    // That field follows --close-on-down.
+    if let Some(fields) = stored.as_mut().and_then(Value::as_object_mut) {
+        fields.shift_remove("sessionsOnDown");
+    }
     // The passive check that UDP has by default cannot work with DirectReturn.
-    let is_impossible = default == Check::Off && stored == Check::Passive.manifest(&[]);
+    let is_passive = stored == Check::Passive.manifest(&[]);
+    let is_impossible = default == Check::Off && is_passive;
     let path = stored
         .as_ref()
         .and_then(|stored| stored["active"]["http"]["path"].as_str());
     let https = path.map(|path| Check::Https(path.to_owned()));
     if backend.is_null() || args.reset.contains(&Setting::Check) || is_impossible {
         default
+    } else if is_passive {
+        Check::Passive
     } else if stored == Check::Tls.manifest(stored_hostnames) {
         // Its server name follows --sni.
         Check::Tls
