@@ -278,9 +278,12 @@ test("an endpoint is drained and empties", { tag: "@gate" }, async () => {
   const endpoint = (await row.getAttribute("data-endpoint")) ?? "";
   await row.getByRole("button", { name: `Drain ${endpoint}` }).click();
   await expect(page.getByTestId("blast")).toContainText(/% of new connections/);
+  await page.getByLabel("Close idle connections between two requests").check();
+  await page.getByLabel("Idle time").fill("250ms");
   await shot("drain-confirm");
   await page.getByRole("button", { name: "Drain the endpoint" }).click();
   await expect(row.getByText(/^drain(ing|ed)$/)).toBeVisible();
+  expect(demo.guideway(["get", "drains", "-o", "yaml"])).toContain("closeIdleAfter: 250ms");
   await open("drains");
   await expect(page.getByText(endpoint).first()).toBeVisible();
   await expect(page.getByTestId("remaining")).toHaveText(/^0 sessions left$/, { timeout: 60_000 });

@@ -9,6 +9,7 @@ import { ClusterAlerts } from "../parts/cluster-alerts";
 import { KubernetesSources } from "../parts/kubernetes";
 import { Spark } from "../parts/chart";
 import { ActionDialog } from "../parts/dialog";
+import { useDrainOptions } from "../parts/drain-options";
 import { Listing } from "../parts/listing";
 import { count, counted, moment, perSecond, rate } from "../state/format";
 import { useNodes, useWidest } from "../state/live";
@@ -141,13 +142,14 @@ function NodeRow({ node, all, floating, namespace, drain }: NodeRowProps) {
   );
 }
 
-export function nodeDrain(name: string) {
-  return { apiVersion: "guideway.dev/v1alpha1", kind: "Drain", metadata: { name }, spec: { target: { node: { name } } } };
+export function nodeDrain(name: string, options: Record<string, string>) {
+  return { apiVersion: "guideway.dev/v1alpha1", kind: "Drain", metadata: { name }, spec: { target: { node: { name } }, ...options } };
 }
 
 function NodeActions({ name, drain, sessions }: { name: string; drain: Drain | undefined; sessions: number }) {
   // What the dialog is about stays as it was opened, whatever others begin and end meanwhile.
   const [opened, setOpened] = useState<{ drain: Drain | undefined }>();
+  const options = useDrainOptions("node");
   const mayDrain = useMay("create", resources.drain);
   const mayEnd = useMay("delete", resources.drain);
   if (!(drain ? mayEnd : mayDrain)) return null;
@@ -161,15 +163,16 @@ function NodeActions({ name, drain, sessions }: { name: string; drain: Drain | u
         <ActionDialog
           title={`Drain ${name}`}
           verb="Drain the node"
-          dryKey={["drain-node", name]}
-          dry={(signal) => ask(collection(resources.drain), { method: "POST", body: nodeDrain(name), query: { dryRun: "All" }, signal })}
-          act={() => ask(collection(resources.drain), { method: "POST", body: nodeDrain(name) })}
+          dryKey={["drain-node", name, options.yaml]}
+          dry={(signal) => ask(collection(resources.drain), { method: "POST", body: nodeDrain(name, options.spec), query: { dryRun: "All" }, signal })}
+          act={() => ask(collection(resources.drain), { method: "POST", body: nodeDrain(name, options.spec) })}
           done={`${name} is being drained`}
-          quiet={`No session moves or is closed. ${counted(sessions, "session")} on this node can finish normally; leadership is transferred, and /readyz fails.`}
-          command={`kubectl apply -f - <<'EOF'\napiVersion: guideway.dev/v1alpha1\nkind: Drain\nmetadata: {name: ${yamlString(name)}}\nspec: {target: {node: {name: ${yamlString(name)}}}}\nEOF`}
+          quiet={`${options.yaml ? `Of ${counted(sessions, "session")} on this node, proxied connections are closed as chosen` : `No session moves or is closed. ${counted(sessions, "session")} on this node can finish normally`}; leadership is transferred, and /readyz fails.`}
+          command={`kubectl apply -f - <<'EOF'\napiVersion: guideway.dev/v1alpha1\nkind: Drain\nmetadata: {name: ${yamlString(name)}}\nspec:\n  target: {node: {name: ${yamlString(name)}}}${options.yaml}\nEOF`}
           onClose={() => setOpened(undefined)}
         >
           <p>Routers and load balancers that check the node’s readiness stop sending it new sessions. Delete the Drain to undo this.</p>
+          {options.fields}
         </ActionDialog>
       )}
       {opened?.drain && (

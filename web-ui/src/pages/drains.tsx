@@ -105,6 +105,12 @@ function DrainBox({ drain }: { drain: Drain }) {
           )}
         </div>
         <dl className="facts">
+          {status?.phase === "Draining" && remaining !== undefined && (
+            <>
+              <dt>Waiting for</dt>
+              <dd data-testid="awaited">{status.conditions?.find((one) => one.type === "Drained")?.message}</dd>
+            </>
+          )}
           <dt>Started</dt>
           <dd>{moment(status?.startedAt ?? drain.metadata?.creationTimestamp)}</dd>
           <dt>Deadline</dt>

@@ -6,6 +6,7 @@ import type { Drain } from "../api/types";
 import { useMay } from "../state/rights";
 import { socket, splitSocket } from "../state/topology";
 import { ActionDialog } from "./dialog";
+import { useDrainOptions } from "./drain-options";
 import { onObject, yamlString } from "../state/shell";
 
 export const drainOfEndpoint = (drains: Drain[], endpoint: string): Drain | undefined =>
@@ -20,15 +21,13 @@ export const drainName = (endpoint: string): string => `endpoint-${endpoint.repl
 export function EndpointDrain({ endpoint, drain }: { endpoint: string; drain: Drain | undefined }) {
   // What the dialog is about stays as it was opened, whatever others begin and end meanwhile.
   const [opened, setOpened] = useState<{ drain: Drain | undefined }>();
-  const [close, setClose] = useState(false);
+  const options = useDrainOptions("endpoint");
   const mayDrain = useMay("create", resources.drain);
   const mayEnd = useMay("delete", resources.drain);
   if (!(drain ? mayEnd : mayDrain)) return null;
   const { ip, port } = splitSocket(endpoint);
   const name = opened?.drain?.metadata?.name ?? drainName(endpoint);
-  const deadline = close ? { deadline: "60s", atDeadline: "Close" } : {};
-  const body = { apiVersion: "guideway.dev/v1alpha1", kind: "Drain", metadata: { name }, spec: { target: { endpoint: { ip, port } }, ...deadline } };
-  const extra = close ? "\n  deadline: 60s\n  atDeadline: Close" : "";
+  const body = { apiVersion: "guideway.dev/v1alpha1", kind: "Drain", metadata: { name }, spec: { target: { endpoint: { ip, port } }, ...options.spec } };
   return (
     <>
       <button type="button" className="button tiny" onClick={() => setOpened({ drain })} aria-label={`${drain ? "End drain of" : "Drain"} ${endpoint}`}>
@@ -38,18 +37,15 @@ export function EndpointDrain({ endpoint, drain }: { endpoint: string; drain: Dr
         <ActionDialog
           title={`Drain ${endpoint}`}
           verb="Drain the endpoint"
-          dryKey={["drain", endpoint, close]}
+          dryKey={["drain", endpoint, options.yaml]}
           dry={(signal) => ask(collection(resources.drain), { method: "POST", body, query: { dryRun: "All" }, signal })}
           act={() => ask(collection(resources.drain), { method: "POST", body })}
           done={`${endpoint} is being drained`}
-          command={`kubectl apply -f - <<'EOF'\napiVersion: guideway.dev/v1alpha1\nkind: Drain\nmetadata: {name: ${yamlString(name)}}\nspec:\n  target: {endpoint: {ip: ${yamlString(ip)}, port: ${port}}}${extra}\nEOF`}
+          command={`kubectl apply -f - <<'EOF'\napiVersion: guideway.dev/v1alpha1\nkind: Drain\nmetadata: {name: ${yamlString(name)}}\nspec:\n  target: {endpoint: {ip: ${yamlString(ip)}, port: ${port}}}${options.yaml}\nEOF`}
           onClose={() => setOpened(undefined)}
         >
           <p>The endpoint gets no new sessions from any route. Existing sessions continue until they end.</p>
-          <label className="row">
-            <input type="checkbox" checked={close} onChange={(event) => setClose(event.target.checked)} />
-            Close remaining sessions after 60 s, at the Drain’s close rate
-          </label>
+          {options.fields}
         </ActionDialog>
       )}
       {opened?.drain && (
