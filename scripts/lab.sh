@@ -8,7 +8,7 @@ lab_packages=(
   # Hosts and networks.
   bird2 ca-certificates curl dbus-daemon ethtool firewalld frr iproute2 netcat-openbsd nftables openssl systemd tcpdump
   # Servers and their clients.
-  bind9 bind9-dnsutils chromium etcd-server fail2ban freeradius freeradius-utils galera-4 mariadb-server mosquitto mosquitto-clients
+  bind9 bind9-dnsutils chromium chrony etcd-server fail2ban freeradius freeradius-utils galera-4 mariadb-server mosquitto mosquitto-clients
   ngtcp2-client ngtcp2-server patroni postfix postgresql prometheus python3 python3-etcd python3-grpcio python3-venv redis-server rsync
   rsyslog rsyslog-gnutls sip-tester strongswan-charon strongswan-swanctl
   # The load balancers that imports are compared with.

@@ -8,7 +8,8 @@ use tempfile::TempDir;
 use crate::process::Process;
 use crate::{program, unprivileged, wait};
 
-const PASSWORD: &str = "guideway";
+/// The password of every server.
+pub const PASSWORD: &str = "guideway";
 
 /// A running server; ends when dropped.
 #[derive(Debug)]

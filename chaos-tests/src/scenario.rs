@@ -39,7 +39,8 @@ impl<F> Case<F> {
         Case::named(name_of::<C>(), case)
     }
 
-    pub(crate) fn named(name: String, run: impl Fn(&F) + Send + Sync + 'static) -> Case<F> {
+    /// A case with a name of its own, such as one for each of several parameters.
+    pub fn named(name: String, run: impl Fn(&F) + Send + Sync + 'static) -> Case<F> {
         let run = Box::new(run);
         Case { name, run }
     }

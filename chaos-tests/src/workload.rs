@@ -15,6 +15,7 @@ pub mod endpoint;
 pub mod fleet;
 pub mod flow_group;
 pub mod listen;
+pub mod pool;
 pub mod preamble;
 pub mod reconnecting;
 pub mod record;

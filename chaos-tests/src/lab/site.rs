@@ -256,6 +256,15 @@ impl Site {
         }
     }
 
+    /// Gives the outside box eight more addresses from this one on, for clients. No other case may use them.
+    pub fn add_clients(&self, first: u8) -> Vec<IpAddr> {
+        let addresses = Vec::from_iter((first..first + 8).map(|last| self.lab.v4(last)));
+        for address in &addresses {
+            self.lab.must(OUTSIDE, &format!("ip addr add {address}/32 dev eth0"));
+        }
+        addresses
+    }
+
     /// The first of ten unused ports.
     pub fn ports(&self) -> u16 {
         self.next_port.fetch_add(10, Ordering::Relaxed)

@@ -1,7 +1,7 @@
 //! The features of forwarded routes, and their hosts and networks. Cases that change routes or sysctls for good come last.
 //!
-//! Needs root, BIND, BIRD, Chromium, FreeRADIUS, kubectl, MariaDB, nginx, ngtcp2, PostgreSQL, Prometheus, Python, SIPp, strongSwan,
-//! systemd and the tools: curl, ethtool, ip, nft, openssl, ss.
+//! Needs root, BIND, BIRD, chrony, Chromium, FreeRADIUS, kubectl, MariaDB, nginx, ngtcp2, PostgreSQL, Prometheus, Python, Redis, SIPp,
+//! strongSwan, systemd and the tools: curl, ethtool, ip, nft, openssl, ss.
 
 use guideway_chaos_tests::lab::profile::{Feature, Profile};
 use guideway_chaos_tests::lab::route::Mode;
@@ -14,8 +14,8 @@ use crate::{
     forwarding_bans, forwarding_cluster_limits, forwarding_combined, forwarding_diagnosis, forwarding_floods,
     forwarding_handover, forwarding_local_endpoints, forwarding_packets, forwarding_parity, forwarding_policies,
     forwarding_quic, forwarding_rebalance, forwarding_second_chance, forwarding_sessions, forwarding_survival,
-    host_problems, in_place_upgrade_floating, lost_connections, packet_trace, real_networks, shared_host, transparency,
-    truth, udp_guides, wrong_edits,
+    gentle_drains, host_problems, in_place_upgrade_floating, lost_connections, lost_udp_servers, packet_trace,
+    real_networks, shared_host, transparency, truth, udp_guides, wrong_edits,
 };
 
 #[test]
@@ -157,6 +157,23 @@ fn drains_upgrades_and_faults_combined() {
 }
 
 #[test]
+fn servers_leave() {
+    use gentle_drains::Path::{HandedOver, Nat, Proxy};
+    Scenario::on(Site::start_with(
+        Topology::Layer2,
+        &Setup::Plain,
+        &Site::layout().patient(),
+    ))
+    .together(6, gentle_drains::rolling_restarts(&[Proxy, Nat, HandedOver]))
+    .run(gentle_drains::users_reconnect_to_their_desktops)
+    .run(lost_udp_servers::server_without_power_is_ejected)
+    .run(lost_udp_servers::stopped_collector_loses_all_its_senders)
+    .run(lost_udp_servers::ntp_check_finds_an_unsynchronized_server)
+    .run(gentle_drains::idle_connections_of_a_lost_node_are_closed)
+    .finish();
+}
+
+#[test]
 fn switches_and_shared_hosts() {
     Scenario::on(Site::start(Topology::Layer2))
         .run(cables::dry_run_counts_resets_when_probes_do_not_arrive)
@@ -234,6 +251,7 @@ fn quic_and_floods_with_ecmp_both_ways() {
         &small_table().keeping_flows(),
     ))
     .run(forwarding_quic::handover::ipv6_replies_may_pass_any_node)
+    .together(2, gentle_drains::rolling_restarts(&[gentle_drains::Path::Nat]))
     .run(forwarding_floods::cookies_work_when_replies_pass_other_nodes)
     .finish();
 }
