@@ -64,6 +64,9 @@ const CREATED: Range<usize> = 160..168;
 /// `ACTIVE`, `SEEN` and `CHANGED`, which depend on when the last sweep ran.
 const SWEPT_FLAGS: u32 = 0xf | 1 << 17;
 
+/// Marks an established flow whose client has sent the last data. Releases read this bit only while a flow is half-open.
+const REQUESTED: u32 = 1 << 26;
+
 // Offsets in the frame of a record over IPv4.
 const IP_HEADER: usize = 14;
 const SOURCE_PORT: Range<usize> = 34..36;
@@ -334,7 +337,7 @@ impl Case {
         let clear_slot = |slot: &[u8]| {
             let mut slot = slot.to_vec();
             clear_mapping(&mut slot);
-            let flags = bytemuck::pod_read_unaligned::<u32>(&slot[FLAGS]) & !SWEPT_FLAGS;
+            let flags = bytemuck::pod_read_unaligned::<u32>(&slot[FLAGS]) & !(SWEPT_FLAGS | REQUESTED);
             slot[FLAGS].copy_from_slice(&flags.to_le_bytes());
             for time in [SEEN, CONNECT_US, CREATED] {
                 slot[time].fill(0);
