@@ -220,6 +220,10 @@ fn of_pool(state: &State, key: &ObjectKey, route: &AnyRoute<'_>) -> Option<Probl
     let reason = Cause::NoEndpoints.reason();
     let explains = |found: &&Condition| [reason, "EndpointNotAllowed", "BackendTLSNotValid"].contains(&&*found.reason);
     let unhealthy = conditions(route, HEALTHY, ConditionStatus::False).find(explains);
+    if let Some((backend, condition)) = name_conditions(state, route, ConditionStatus::False).next() {
+        let message = format!("{backend}: {}; correct the name, or its DNS record", condition.message);
+        return Some(Problem::down(reason, message)).filter(|_| !is_resolving(state, route));
+    }
     match unhealthy.or(unresolved) {
         _ if is_resolving(state, route) => None,
         // ResolvedRefs names the reference.
@@ -263,10 +267,25 @@ fn of_writer(state: &State, key: &ObjectKey, writer: &WriterStatus) -> Option<Pr
 
 /// Whether a Backend of the route has a DNS name on which the nodes have not reported yet.
 fn is_resolving(state: &State, route: &AnyRoute<'_>) -> bool {
-    let refs = route.spec.backend_refs().iter();
-    let mut backends = refs.filter_map(|backend| state.get(&backend_key(backend, &route.metadata.namespace)?));
-    let is_unknown =
-        |found: &Condition| found.condition_type == RESOLVED_REFS && found.status == ConditionStatus::Unknown;
-    backends
-        .any(|object| matches!(object, Object::Backend(backend) if backend.status.conditions.iter().any(is_unknown)))
+    name_conditions(state, route, ConditionStatus::Unknown).next().is_some()
+}
+
+/// The route's Backends whose condition about their DNS names has this status.
+fn name_conditions<'a>(
+    state: &'a State,
+    route: &AnyRoute<'a>,
+    status: ConditionStatus,
+) -> impl Iterator<Item = (ObjectKey, &'a Condition)> + use<'a> {
+    let namespace = &route.metadata.namespace;
+    route.spec.backend_refs().iter().filter_map(move |reference| {
+        let key = backend_key(reference, namespace)?;
+        let Object::Backend(backend) = state.get(&key)? else {
+            return None;
+        };
+        let mut conditions = backend.status.conditions.iter();
+        Some((
+            key,
+            conditions.find(|found| found.condition_type == RESOLVED_REFS && found.status == status)?,
+        ))
+    })
 }
