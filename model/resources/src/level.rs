@@ -58,6 +58,8 @@ pub const SURVIVAL_COUNTS: u32 = 10;
 pub const GENTLE_DRAINS: u32 = 10;
 /// Introduced the default passive check of UDP routes, the cause EndpointsEjected, and the NTP health check.
 pub const UDP_EJECTION: u32 = 10;
+/// Introduced the sharing of addresses by the allocator, and the addresses of deleted Gateways in the history.
+pub const SHARED_ADDRESSES: u32 = 10;
 /// Introduced OIDCProviders.
 pub const SINGLE_SIGN_ON: u32 = 8;
 /// Introduced `singleWriter` in a Backend, the Galera health check, and the exclusion of endpoints that a quorum has not elected.

@@ -7,6 +7,7 @@ mod manifests;
 mod unconfirmed;
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -70,6 +71,9 @@ pub struct ObjectChange {
     /// The object before the change, without its status. A Secret stays encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<Object>,
+    /// The floating addresses of a deleted Gateway. The allocator prefers them when it is created again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<IpAddr>,
 }
 
 /// The type of a change to an object.

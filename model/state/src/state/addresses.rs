@@ -10,6 +10,7 @@ mod preferred;
 mod reports;
 pub(crate) mod requests;
 pub(crate) mod services;
+mod sharing;
 mod sources;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

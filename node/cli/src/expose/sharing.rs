@@ -1,4 +1,4 @@
-//! Finds an address for a service when its pool has no free one.
+//! Finds an address for a service when its pool has no free one, in a cluster below level 10. From that level on the allocator does it.
 
 use guideway_client::{Client, addresses};
 use guideway_model::resource::{AddressUserKind, IpAddressPool};

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use guideway_resources::generated;
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::meta::Uid;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
@@ -63,6 +64,8 @@ impl State {
                 events.floating.extend(self.index.allocations.all.iter());
                 events.locality.extend(self.index.allocations.all.iter());
             }
+            // A port may have become free on an address that a waiting Gateway can share.
+            retry |= self.level >= level::SHARED_ADDRESSES && matches!(key.kind, Kind::Gateway | Kind::ListenerSet);
             match key.kind {
                 Kind::Gateway | Kind::Service => {
                     self.decide_auto_assignment(&key, before.as_ref());

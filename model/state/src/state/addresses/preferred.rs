@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use guideway_resources::kind::Kind;
 use guideway_resources::mirror::previous_addresses;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{IpFamily, Service};
@@ -16,7 +17,11 @@ impl State {
     /// The previous addresses of a Gateway or Service that are in a pool.
     pub(super) fn reclaimable(&self, user: &ObjectKey) -> impl Iterator<Item = IpAddr> {
         let object = self.get(user).filter(|_| self.level >= State::METALLB_MIGRATION);
-        let previous = object.into_iter().flat_map(|object| previous_addresses(object.meta()));
+        let annotated = object.into_iter().flat_map(|object| previous_addresses(object.meta()));
+        // The history is long, so it is searched only for a Gateway that lacks an address.
+        let lacks = user.kind == Kind::Gateway && !self.match_requests(user).unmet.is_empty();
+        let remembered = if lacks { self.remembered_addresses(user) } else { &[] };
+        let previous = annotated.chain(remembered.iter().copied());
         previous.filter(|address| self.address_pool_of(*address).is_some())
     }
 
@@ -34,7 +39,9 @@ impl State {
                 && self.may_assign(user, *address, pool)
         };
         let all = &self.index.allocations.all;
-        let is_available = |address: &IpAddr| !all.contains(address) || self.may_share(user, *address);
+        let is_available = |address: &IpAddr| {
+            !all.contains(address) || self.may_share(user, *address) || self.has_free_ports(user, *address)
+        };
         let previous = self.reclaimable(user).filter(is_available).find(fits);
         previous.or_else(|| {
             self.sharing_service(user)?;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use guideway_resources::generated;
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{Gateway, GatewayAddress, IpAddressPool, IpFamily, PoolPurpose};
 use guideway_status::addresses::usable_value;
@@ -180,11 +181,25 @@ impl State {
         let mut free = of_family.flat_map(|range| range.addresses()).filter(|address| {
             !self.index.allocations.all.contains(address) && self.node_with_address(|own| own == *address).is_none()
         });
-        free.next().ok_or_else(|| {
+        let shared = || {
+            let mut used = self.index.allocations.all.iter().copied().filter(|address| {
+                family_of(*address) == family
+                    && !held.contains(address)
+                    && ranges().any(|range| range.contains(*address))
+            });
+            used.find(|address| self.check_exact(user, *address).is_ok() && self.has_free_ports(user, *address))
+        };
+        free.next().or_else(shared).ok_or_else(|| {
             let names: Vec<String> = pools.iter().map(|pool| format!("{:?}", pool.metadata.name)).collect();
             let family = if family == IpFamily::IPv4 { "IPv4" } else { "IPv6" };
             let names = enumerate(&names, ", ");
-            if ranges().eq(pools.iter().flat_map(|pool| &pool.spec.addresses)) {
+            let is_whole = ranges().eq(pools.iter().flat_map(|pool| &pool.spec.addresses));
+            if is_whole && self.level >= level::SHARED_ADDRESSES && user.kind == Kind::Gateway {
+                format!(
+                    "IPAddressPool {names} has no free {family} address, and none to share on which these ports are free; choose \
+                     another port, or add addresses to the pool"
+                )
+            } else if is_whole {
                 format!("IPAddressPool {names} has no free {family} address; add addresses to the pool, or release one")
             } else {
                 format!(

@@ -1,5 +1,7 @@
 //! Allocation of floating addresses, and the objects that are generated for Services.
 
+mod sharing;
+
 use guideway_plan::floating::{AddressReport, HookReport, Ownership};
 use guideway_plan::node::{Incarnation, NodeId};
 use guideway_resources::kind::Kind;

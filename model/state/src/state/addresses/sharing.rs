@@ -1,0 +1,112 @@
+//! Lets a Gateway share an address with others that use different ports, and gives a restored Gateway its address back.
+
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+
+use guideway_resources::kind::Kind;
+use guideway_resources::level;
+use guideway_resources::name::Name;
+use guideway_resources::object::{Object, ObjectKey};
+use guideway_resources::resource::{AddressUserKind, Listener};
+use guideway_status::owner::Owner;
+use guideway_status::view::StateView;
+
+use crate::state::State;
+
+/// What a listener takes of its address.
+struct PortUse<'a> {
+    is_udp: bool,
+    ports: RangeInclusive<u16>,
+    /// Set if it shares its port with listeners of other hostnames.
+    hostname: Option<&'a str>,
+}
+
+impl PortUse<'_> {
+    fn excludes(&self, other: &PortUse<'_>) -> bool {
+        let overlaps = self.ports.start() <= other.ports.end() && other.ports.start() <= self.ports.end();
+        let are_distinct = self.hostname.zip(other.hostname).is_some_and(|(one, other)| {
+            // A wildcard would take clients from the other Gateway, or lose some to it.
+            let covers = |one: &str, other: &str| one.strip_prefix('*').is_some_and(|suffix| other.ends_with(suffix));
+            one != other && !covers(one, other) && !covers(other, one)
+        });
+        self.is_udp == other.is_udp && overlaps && !are_distinct
+    }
+}
+
+impl State {
+    /// Whether a Gateway's ports are free on an allocated address. Services share only by their own key.
+    pub(super) fn has_free_ports(&self, gateway: &ObjectKey, address: IpAddr) -> bool {
+        let is_allowed = self.level >= level::SHARED_ADDRESSES && gateway.kind == Kind::Gateway;
+        let Some(floating) = self.floating_address(address).filter(|_| is_allowed) else {
+            return false;
+        };
+        let wanted = self.port_uses(gateway);
+        floating.status.users.iter().all(|user| {
+            let taken = match user.kind {
+                AddressUserKind::Gateway => self.port_uses(&user.key()),
+                AddressUserKind::Api => self.api_port_uses(),
+                _ => return false,
+            };
+            !taken.iter().any(|taken| wanted.iter().any(|own| own.excludes(taken)))
+        })
+    }
+
+    /// Those of a Gateway and its ListenerSets. They come from the objects, because the index follows the allocation.
+    fn port_uses(&self, gateway: &ObjectKey) -> Vec<PortUse<'_>> {
+        let sets = self.index.sets_of_gateway.iter_of(&Name::of_key(gateway));
+        let keys = sets.map(|set| set.key(Kind::ListenerSet)).chain([gateway.clone()]);
+        let mut uses = Vec::new();
+        for owner in keys.filter_map(|key| Owner::of(self, &key)) {
+            uses.extend(owner.listeners.iter().map(|listener: &Listener| {
+                let range = StateView::port_range(self, &owner.point(&listener.name));
+                let last = range
+                    .and_then(|range| range.as_ref().ok())
+                    .map_or(listener.port, |range| range.end);
+                PortUse {
+                    is_udp: listener.protocol == "UDP" || listener.is_quic(),
+                    ports: listener.port..=last,
+                    hostname: (listener.hostname.as_deref())
+                        .filter(|_| listener.protocol == "TLS" || listener.is_quic()),
+                }
+            }));
+        }
+        uses
+    }
+
+    fn api_port_uses(&self) -> Vec<PortUse<'_>> {
+        let port = |url: &str| url.rsplit_once(':')?.1.trim_end_matches('/').parse().ok();
+        let ports = self.nodes().filter_map(|(_, node)| port(&node.facts.api_url));
+        Vec::from_iter(ports.map(|port| PortUse {
+            is_udp: false,
+            ports: port..=port,
+            hostname: None,
+        }))
+    }
+
+    /// The floating addresses of a deleted object, for the history.
+    pub(in crate::state) fn addresses_to_remember(&self, deleted: Option<&Object>) -> Vec<IpAddr> {
+        match deleted {
+            Some(Object::Gateway(gateway)) if self.level >= level::SHARED_ADDRESSES => {
+                let addresses = gateway
+                    .status
+                    .addresses
+                    .iter()
+                    .filter_map(|address| address.value.parse().ok());
+                addresses
+                    .filter(|address| self.address_pool_of(*address).is_some())
+                    .collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// The addresses that a Gateway of this name had when it was last deleted,.
+    pub(super) fn remembered_addresses(&self, user: &ObjectKey) -> &[IpAddr] {
+        if self.level < level::SHARED_ADDRESSES || user.kind != Kind::Gateway {
+            return &[];
+        }
+        let revisions = self.history.revisions().rev();
+        let mut changes = revisions.filter_map(|revision| revision.changes.get(revision.position_of(user)?));
+        (changes.find(|change| !change.addresses.is_empty())).map_or(&[], |change| &change.addresses)
+    }
+}
