@@ -2,6 +2,7 @@
 
 mod objects;
 mod prune;
+mod teams;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};

@@ -5,14 +5,13 @@ mod defaults;
 use guideway_client::list::matching;
 use guideway_client::{Client, RequestError, discovery};
 use guideway_model::history::is_recorded;
-use guideway_model::mirror::SOURCE_LABEL;
 use guideway_model::object::FieldValidation;
+use guideway_model::rbac::built_in::{BUILT_IN_ROLES, MONITORING_ROLE};
 use guideway_model::{Kind, Object};
+use hyper::StatusCode;
 use serde_json::{Value, json};
 
-const BUILT_IN_LABEL: &str = "guideway.dev/built-in";
-/// On the bindings of `guideway token create --role`.
-const TOKEN_LABEL: &str = "guideway.dev/token";
+use crate::{tenant, tokens};
 
 /// The kinds that come first, in this order, because others need them when they are written.
 const FIRST: [Kind; 8] = [
@@ -44,6 +43,10 @@ pub(super) enum Class {
     Operation,
     /// Built in, generated or mirrored.
     Derived,
+    /// What a cluster's administrator has set up for the team whose namespace is the scope.
+    Tenancy,
+    /// Stands for the objects of a kind that the user may not list.
+    Unreadable,
 }
 
 /// A stored object.
@@ -54,9 +57,10 @@ pub(super) struct Entry {
     pub(super) manifest: Value,
 }
 
-/// Every stored object of a scope, by kind, namespace and name. Fails if the user may not list one of the kinds.
+/// Every stored object of a scope, by kind, namespace and name. Fails if the user may list none of the kinds, or not the
+/// credentials that the scope includes.
 pub(super) async fn read(client: &Client, scope: Scope<'_>) -> Result<Vec<Entry>, RequestError> {
-    let mut entries = Vec::new();
+    let (mut entries, mut refusal, mut may_list) = (Vec::new(), None, false);
     for resource in discovery::resources(client).await? {
         let Some(kind) = Kind::by_name(&resource.group, &resource.kind) else {
             continue;
@@ -65,14 +69,21 @@ pub(super) async fn read(client: &Client, scope: Scope<'_>) -> Result<Vec<Entry>
             continue;
         }
         let objects = match matching(client, &resource.collection(scope.namespace), None).await {
-            // A viewer can export too.
-            Err(error) if !scope.secrets && is_credential(kind) && error.has_status(hyper::StatusCode::FORBIDDEN) => {
+            Err(error) if error.has_status(StatusCode::FORBIDDEN) && !(scope.secrets && is_credential(kind)) => {
                 entries.push(Entry::unreadable(kind));
+                refusal.get_or_insert(error);
                 continue;
             }
             objects => objects?,
         };
+        may_list = true;
         entries.extend(objects.into_iter().map(|object| Entry::new(kind, object, scope)));
+    }
+    if let Some(error) = refusal.filter(|_| !may_list) {
+        return Err(error);
+    }
+    if scope.namespace.is_some() {
+        mark_tenancy(&mut entries);
     }
     entries.sort_by_cached_key(|entry| {
         let position = FIRST.iter().position(|first| *first == entry.kind);
@@ -89,16 +100,43 @@ pub(super) async fn read(client: &Client, scope: Scope<'_>) -> Result<Vec<Entry>
     Ok(entries)
 }
 
+/// A team can write neither quotas nor ExposurePolicies, so that of `guideway tenant create` vouches for the role binding of its name.
+fn mark_tenancy(entries: &mut [Entry]) {
+    let is_of_tenant = |entry: &Entry, kind| entry.kind == kind && entry.name()[1] == tenant::NAME;
+    let is_tenant = entries.iter().any(|entry| is_of_tenant(entry, Kind::ExposurePolicy));
+    for entry in entries.iter_mut().filter(|entry| entry.class == Class::Configuration) {
+        if matches!(entry.kind, Kind::ResourceQuota | Kind::ExposurePolicy)
+            || (is_tenant && is_of_tenant(entry, Kind::RoleBinding))
+        {
+            entry.class = Class::Tenancy;
+        }
+    }
+}
+
+/// A warning about the kinds that the user may not list, except the credentials that the scope leaves out anyway.
+pub(super) fn unreadable_warning(entries: &[Entry]) -> Option<String> {
+    let unreadable = entries
+        .iter()
+        .filter(|entry| entry.class == Class::Unreadable && !is_credential(entry.kind));
+    let kinds = Vec::from_iter(unreadable.map(|entry| entry.kind.info().plural)).join(", ");
+    (!kinds.is_empty()).then(|| format!("left out {kinds}: you may not list them"))
+}
+
+/// Whether the cluster has created this ClusterRole. Any writer can set its label, but neither its name nor its uid.
+fn is_built_in(kind: Kind, object: &Value) -> bool {
+    let [name, uid] = ["name", "uid"].map(|field| object["metadata"][field].as_str().unwrap_or_default());
+    kind == Kind::ClusterRole && (BUILT_IN_ROLES.contains(&name) || (name == MONITORING_ROLE && uid.ends_with(name)))
+}
+
 fn is_credential(kind: Kind) -> bool {
     matches!(kind, Kind::Secret | Kind::ApiToken)
 }
 
 impl Entry {
     fn new(kind: Kind, object: Value, scope: Scope<'_>) -> Entry {
-        let labels = &object["metadata"]["labels"];
-        let is_derived = labels.get(BUILT_IN_LABEL).or(labels.get(SOURCE_LABEL)).is_some()
-            || decode(kind, &object).is_some_and(|decoded| !is_recorded(&decoded));
-        let is_credential = is_credential(kind) || labels.get(TOKEN_LABEL).is_some();
+        let is_derived =
+            is_built_in(kind, &object) || decode(kind, &object).is_some_and(|decoded| !is_recorded(&decoded));
+        let is_credential = is_credential(kind) || tokens::binds_only_its_token(&object);
         let manifest = without_server_fields(object);
         let class = match kind {
             Kind::Drain | Kind::Ban | Kind::Rebalance => Class::Operation,
@@ -109,11 +147,10 @@ impl Entry {
         Entry { kind, class, manifest }
     }
 
-    /// Stands for the objects of a kind that the user may not list.
     fn unreadable(kind: Kind) -> Entry {
         Entry {
             kind,
-            class: Class::Credential,
+            class: Class::Unreadable,
             manifest: Value::Null,
         }
     }

@@ -15,7 +15,7 @@ use super::{expose, manifest, output};
 
 #[derive(Debug, Args)]
 pub(super) struct ExportArgs {
-    /// Export only the objects in this namespace. Default: the whole cluster
+    /// Export only a team's objects: those in this namespace, without its quotas and ExposurePolicies. Default: the whole cluster
     #[arg(short, long, value_parser = expose::dns_label)]
     namespace: Option<String>,
     /// Also print Secrets, unencrypted, and the hashes and role bindings of API tokens
@@ -44,17 +44,20 @@ pub(super) async fn execute(client: &Client, args: &ExportArgs) -> Result<String
 
 fn omissions(entries: &[Entry]) -> Vec<String> {
     let kinds = |class: Class| {
-        let names = entries
-            .iter()
-            .filter(|entry| entry.class == class && !entry.manifest.is_null());
+        let names = entries.iter().filter(|entry| entry.class == class);
         Vec::from_iter(BTreeSet::from_iter(names.map(|entry| entry.kind.info().plural))).join(", ")
     };
     let notes = [
         (kinds(Class::Credential), "--secrets exports them"),
         (kinds(Class::Operation), "they are not configuration"),
+        (
+            kinds(Class::Tenancy),
+            "the cluster's administrator sets them; an export without -n has them",
+        ),
     ];
     (notes.into_iter().filter(|(kinds, _)| !kinds.is_empty()))
         .map(|(kinds, reason)| format!("left out {kinds}: {reason}"))
+        .chain(configuration::unreadable_warning(entries))
         .collect()
 }
 

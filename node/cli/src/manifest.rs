@@ -3,6 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 
 use guideway_system::text::percent::encoded;
+use guideway_system::text::terminal;
+use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
 const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
@@ -16,7 +18,26 @@ pub(super) struct YamlError(String);
 
 /// One YAML document for each object.
 pub(super) fn yaml(objects: &[Value]) -> Result<String, YamlError> {
-    serde_saphyr::to_string_multiple(objects).map_err(|error| YamlError(error.to_string()))
+    let documents = Vec::from_iter(objects.iter().map(Printable));
+    serde_saphyr::to_string_multiple(&documents).map_err(|error| YamlError(error.to_string()))
+}
+
+/// Puts the strings whose characters are escaped on standard output in double quotes, where YAML reads the escapes back.
+struct Printable<'a>(&'a Value);
+
+impl Serialize for Printable<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.0 {
+            Value::String(text) if terminal::lines(text) != text.as_str() => {
+                serde_saphyr::DoubleQuoted(text).serialize(serializer)
+            }
+            Value::Array(items) => serializer.collect_seq(items.iter().map(Printable)),
+            Value::Object(fields) => {
+                serializer.collect_map(fields.iter().map(|(name, value)| (name, Printable(value))))
+            }
+            other => other.serialize(serializer),
+        }
+    }
 }
 
 /// The protocol of a listener, which determines the kind of its routes.
@@ -166,6 +187,8 @@ mod tests {
             "::1",
             "a: b # c",
             "two\nlines\n",
+            "a\u{202e}b",
+            "two\n\u{2066}lines \\u202e\u{2028}\u{9b}\n",
         ];
         let metadata = json!({ "name": "db", "labels": { "a": "true" } });
         let objects = [
@@ -177,7 +200,7 @@ mod tests {
             route(&metadata, Protocol::Tls, "db", &strings.map(str::to_owned), "db"),
             gateway(&metadata, &[address("public")], &[listener("tls", Protocol::Tls, 443)]),
         ];
-        let text = yaml(&objects).expect("YAML");
+        let text = terminal::lines(&yaml(&objects).expect("YAML")).into_owned();
         let read: Vec<Value> = serde_saphyr::from_multiple(&text).expect(&text);
         assert_eq!(read, objects, "{text}");
     }

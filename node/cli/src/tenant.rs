@@ -14,7 +14,7 @@ use super::expose::{Forwarding, dns_label};
 use super::manifest::{self, YamlError};
 
 /// The name of the role binding, the quota and the policy.
-const NAME: &str = "tenant";
+pub(super) const NAME: &str = "tenant";
 
 /// The label of the objects that this command creates; its value is the tenant's name.
 const LABEL: &str = "guideway.dev/tenant";

@@ -16,6 +16,7 @@ use guideway_model::meta::{Timestamp, UnixMillis};
 use guideway_system::text::{columns, stdout};
 use serde_json::Value;
 
+pub(crate) use self::binding::binds_only_its_token;
 use crate::format::{Output, OutputArg};
 
 /// How long one request may take.

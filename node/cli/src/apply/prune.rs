@@ -22,9 +22,10 @@ pub(super) async fn obsolete(
         .await?
         .into_iter()
         .partition(is_obsolete);
+    client::warn(configuration::unreadable_warning(&kept).as_slice());
     // Deleting a Namespace deletes its contents.
     let kept = Vec::from_iter(kept.iter().filter(|entry| entry.class != Class::Derived));
-    let is_unreadable = kept.iter().any(|entry| entry.manifest.is_null());
+    let is_unreadable = kept.iter().any(|entry| entry.class == Class::Unreadable);
     let in_use =
         BTreeSet::from_iter((kept.iter().map(|entry| entry.name()[0])).chain(wanted.iter().map(|(_, name)| name[0])));
     let stays =

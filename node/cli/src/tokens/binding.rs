@@ -56,6 +56,17 @@ pub(super) fn with_role(mut token: Value, role_kind: &str, role: &str, namespace
     [token, binding]
 }
 
+/// Whether an object is a binding as [`with_role`] makes it. The label is no evidence, because any writer can set it.
+pub(crate) fn binds_only_its_token(object: &Value) -> bool {
+    let id = object["metadata"]["name"]
+        .as_str()
+        .and_then(|name| name.strip_prefix("token-"));
+    match (id, object["subjects"].as_array().map(Vec::as_slice)) {
+        (Some(id), Some([subject])) => subject["kind"] == "Group" && subject["name"] == format!("token:{id}"),
+        _ => false,
+    }
+}
+
 /// References to the bindings of a token that the user may list.
 pub(super) async fn of_token(client: &Client, id: &str) -> Result<Vec<Value>, RequestError> {
     let labels = format!("{LABEL}={id}");
