@@ -64,6 +64,33 @@ fn a_record_lets_another_node_continue_from_either_side() {
 }
 
 #[test]
+fn acknowledgements_through_another_node_answer_no_request() {
+    let (nodes, client, vip) = (pair(true, Protocol::Tcp), client(true, 1), vip(true));
+    let ((source, endpoint), record) = open(&nodes, &syn(client, vip));
+    let (request, reply) = ((client, vip, IN), (endpoint, source, IN));
+    nodes[1].run(&record);
+    nodes[1].forward(&tcp(reply, "S", (500, Some(101)), &[]));
+    nodes[0].forward(&tcp(request, "", (101, Some(501)), b"ping"));
+    nodes[1].forward(&tcp(reply, "", (501, Some(105)), b"pong"));
+    let exchange_reports = || {
+        nodes[1].pull_from(&nodes[0]);
+        nodes[0].pull_from(&nodes[1]);
+        nodes[0].sessions().pop()
+    };
+    nodes[0].forward(&tcp(request, "", (105, Some(505)), &[]));
+    until("the answer", || exchange_reports().filter(|row| row.is_answered));
+    nodes[0].forward(&tcp(request, "", (105, Some(505)), b"ping"));
+    for _ in 0..3 {
+        let before = nodes[0].sessions()[0].packets[1];
+        let row = until("a report of node 2", || {
+            nodes[1].forward(&tcp(reply, "", (505, Some(109)), &[]));
+            exchange_reports().filter(|row| row.packets[1] > before)
+        });
+        assert!(!row.is_answered);
+    }
+}
+
+#[test]
 fn a_forged_record_changes_nothing() {
     let (nodes, client, vip) = (pair(true, Protocol::Tcp), client(true, 1), vip(true));
     let ((source, endpoint), record) = open(&nodes, &syn(client, vip));

@@ -139,12 +139,7 @@ impl FlowTable {
 /// Merges bytes, packets and sequence numbers into `cell`. Returns the flags to add.
 fn merge_counters(cell: &Slot, tracked: &mut Tracked, own: &Flow, remote: &Flow) -> u32 {
     let mut added = 0;
-    // A node that has seen all of this node's packets, and more, knows better whose turn it is.
-    let is_ahead = (0..2).all(|side| remote.packets[side] >= own.packets[side]) && remote.packets != own.packets;
-    if is_ahead && !remote.has(flag::HALF_OPEN) {
-        cell.flags.fetch_and(remote.flags | !flag::REQUESTED, Relaxed);
-        added |= remote.flags & flag::REQUESTED;
-    }
+    merge_turn(cell, own, remote);
     for direction in [FROM_CLIENT, FROM_ENDPOINT] {
         let known = flag::KNOWN[direction];
         let bytes = merged_bytes(own, remote, direction);
@@ -168,6 +163,24 @@ fn merge_counters(cell: &Slot, tracked: &mut Tracked, own: &Flow, remote: &Flow)
         }
     }
     added
+}
+
+/// A flow without [`flag::REQUESTED`] says that its count of the client's bytes is answered. So the greater count decides, and of equal
+/// ones the answered.
+fn merge_turn(cell: &Slot, own: &Flow, remote: &Flow) {
+    let [known, reported] = [own, remote].map(|flow| flow.bytes[FROM_CLIENT]);
+    if remote.has(flag::HALF_OPEN) || reported < known {
+        return;
+    }
+    if remote.has(flag::REQUESTED) && reported > known {
+        cell.flags.fetch_or(flag::REQUESTED, Relaxed);
+    } else if own.has(flag::REQUESTED) && !remote.has(flag::REQUESTED) {
+        cell.flags.fetch_and(!flag::REQUESTED, Relaxed);
+        // The next request may have passed meanwhile.
+        if cell.bytes[FROM_CLIENT].load(Relaxed) > reported {
+            cell.flags.fetch_or(flag::REQUESTED, Relaxed);
+        }
+    }
 }
 
 /// The greater count, unless that is of a node which has missed the FIN, and counted it as a byte of the next segment.
