@@ -19,8 +19,12 @@ pub(super) fn run(runs: u32) {
             let connections = FAMILIES.into_iter().cycle().map(|family| route.connect(family));
             let is_doomed = |connection: &Connection| Mode::proxy_of(connection.greeting.peer.ip()) == Some(VICTIM);
             let connections = Vec::from_iter(connections.filter(is_doomed).take(CLIENTS));
-            #[expect(clippy::disallowed_methods, reason = "the promise is about connections of this age")]
-            std::thread::park_timeout(Duration::from_secs(1));
+            let opened = Instant::now();
+            // The end of a scoped thread leaves a wake-up behind, which ends the next pause at once.
+            while let Some(rest) = Duration::from_secs(1).checked_sub(opened.elapsed()) {
+                #[expect(clippy::disallowed_methods, reason = "the promise is about connections of this age")]
+                std::thread::park_timeout(rest);
+            }
             shift_phase(run);
             let began = Instant::now();
             site.lab.cut_power_unchecked(VICTIM);
