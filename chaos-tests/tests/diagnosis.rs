@@ -250,6 +250,7 @@ fn every_documented_cause_has_a_test() {
         "client_address",
         "forwarding_diagnosis",
         "gateway_tls",
+        "lost_udp_servers",
         "tenant_create",
         "truth",
     ]

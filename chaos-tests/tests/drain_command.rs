@@ -1,6 +1,7 @@
 //! Promise: `guideway drain` returns when no session is left and closes none unless asked to; `undrain` reverses it.
 
 use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
 
 use guideway_chaos_tests::command_line::CommandLine;
 use guideway_chaos_tests::process::Process;
@@ -122,15 +123,28 @@ pub(crate) fn a_node_is_drained_by_name(cluster: &Cluster) {
 }
 
 pub(crate) fn a_drain_says_what_it_waits_for_and_closes_idle_sessions(cluster: &Cluster) {
-    let service = Service::start(cluster);
-    let (cli, red) = (&service.cli, service.endpoints[0].address());
+    let (cli, port) = (CommandLine::new(cluster.kubeconfig()), cluster.free_port());
+    let server = TcpListener::bind((cluster.addresses().endpoint(0), 0)).expect("a port");
+    let endpoint = server.local_addr().expect("an address");
+    cli.must(&format!("expose db --port {port} --to {endpoint} --check none"));
     cli.fails(6, "drain node-1 --keep-affinity", "must not be Keep for a node");
-    for target in [red.to_string(), "node-1".to_owned()] {
-        let (mut idle, mut busy) = (service.session_to_red(), service.session_to_red().into_stream());
-        idle.echo("answered").expect("an echo");
-        // The endpoint answers whole lines.
-        busy.write_all(b"half a").expect("room");
-        let mut drain = cli.start(&format!("drain {target}"));
+    let ask = || {
+        let mut client = TcpStream::connect(cluster.listener(0, port)).expect("a connection");
+        client.set_read_timeout(Some(wait::DEADLINE)).expect("a socket");
+        client.write_all(b"ping").expect("room");
+        let (mut served, _) = server.accept().expect("a connection");
+        served.read_exact(&mut [0; 4]).expect("the request");
+        (client, served)
+    };
+    let assert_answer_and_fin = |mut client: TcpStream| {
+        let mut answer = String::new();
+        client.read_to_string(&mut answer).expect("a FIN");
+        assert_eq!(answer, "pong");
+    };
+    for target in ["node-1".to_owned(), endpoint.to_string()] {
+        let [(idle, mut answered), (busy, mut asked)] = [ask(), ask()];
+        answered.write_all(b"pong").expect("room");
+        let mut drain = cli.start(&format!("drain {target} --force"));
         wait_for_output(
             &drain,
             "1 busy (--close-after DURATION would cut them); 1 idle (--close-idle DURATION would close them)",
@@ -140,16 +154,13 @@ pub(crate) fn a_drain_says_what_it_waits_for_and_closes_idle_sessions(cluster: &
             notes.contains("open transaction") && notes.contains("DirectReturn"),
             "{notes}"
         );
-        assert_eq!(idle.into_stream().read(&mut [0]).expect("a FIN"), 0);
+        assert_answer_and_fin(idle);
+        drop(answered);
         wait_for_output(&drain, "1 sessions are left: 1 on node-1; 1 busy");
-        busy.write_all(b" line\n").expect("still open");
-        let mut answer = String::new();
-        busy.read_to_string(&mut answer).expect("the answer and a FIN");
-        assert!(
-            answer.contains("half a line") && drain.wait().success(),
-            "{answer}: {}",
-            drain.tail()
-        );
+        asked.write_all(b"pong").expect("still open");
+        assert_answer_and_fin(busy);
+        drop(asked);
+        assert!(drain.wait().success(), "{}", drain.tail());
         cli.must(&format!("undrain {target}"));
     }
 }

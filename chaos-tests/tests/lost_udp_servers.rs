@@ -71,6 +71,9 @@ pub(crate) fn server_without_power_is_ejected(site: &mut Site) {
                 .count();
             is_ejected(site, &route, UNCONFIGURED)
         });
+        let status = site.lab.api(1).read(&route.object())["status"].to_string();
+        // With NAT, the condition first names the IPv6 listener, for which the route has no endpoint.
+        assert!(mode == Mode::Nat || status.contains("EndpointsEjected"), "{status}");
         eprintln!(
             "{mode:?}: shown as ejected after {:.1?}; {lost} requests were lost",
             began.elapsed()
