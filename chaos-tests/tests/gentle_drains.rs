@@ -181,7 +181,13 @@ fn restart_in_turn(site: &Site, route: &Route, dialogue: Dialogue, start: Start<
         });
         let began = Instant::now();
         (site.lab.guideway(1, &format!("drain {endpoint} {flags} --timeout 90s"))).expect("drained");
-        eprintln!("{} was drained with {flags} in {:.1?}", route.name, began.elapsed());
+        writeln!(
+            std::io::stderr(),
+            "{} was drained with {flags} in {:.1?}",
+            route.name,
+            began.elapsed()
+        )
+        .ok();
         servers.remove(&number);
         servers.insert(number, start(number, &arrivals));
         site.lab

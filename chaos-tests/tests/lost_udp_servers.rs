@@ -3,6 +3,7 @@
 //! Needs root, chrony and the tools: ip, nft.
 
 use std::collections::BTreeSet;
+use std::io::Write;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Instant;
 
@@ -74,10 +75,12 @@ pub(crate) fn server_without_power_is_ejected(site: &mut Site) {
         let status = site.lab.api(1).read(&route.object())["status"].to_string();
         // With NAT, the condition first names the IPv6 listener, for which the route has no endpoint.
         assert!(mode == Mode::Nat || status.contains("EndpointsEjected"), "{status}");
-        eprintln!(
+        writeln!(
+            std::io::stderr(),
             "{mode:?}: shown as ejected after {:.1?}; {lost} requests were lost",
             began.elapsed()
-        );
+        )
+        .ok();
         for _ in 0..10 {
             assert_eq!(ask_all(&route, &clients), [Some(ENDPOINTS[0]); 8], "{mode:?}");
         }
@@ -136,7 +139,12 @@ pub(crate) fn stopped_collector_loses_all_its_senders(site: &mut Site) {
         let began = Instant::now();
         send(&[]);
         wait::until_equal("the missing lines", &0, || send(&[&kept]));
-        eprintln!("{mode:?}: all senders had moved after {:.1?}", began.elapsed());
+        writeln!(
+            std::io::stderr(),
+            "{mode:?}: all senders had moved after {:.1?}",
+            began.elapsed()
+        )
+        .ok();
         wait::until("the collector is shown as ejected", || {
             is_ejected(site, &route, ENDPOINTS[1])
         });
