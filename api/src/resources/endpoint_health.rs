@@ -188,7 +188,7 @@ impl Row<'_> {
         }
     }
 
-    /// Which nodes have ejected an endpoint that has no other check, as its reason for being down.
+    /// The reason why an endpoint without another check is down, which names the nodes that have ejected it.
     fn ejection(&self, state: &State) -> Option<String> {
         let ejected = (self.watched.check.probe == Probe::Sessions).then(|| state.ejected_endpoints(self.route))?;
         let nodes = Vec::from_iter(ejected.get(&self.watched.endpoint)?.iter().copied());

@@ -22,13 +22,13 @@ use super::{EndpointProbes, Engine, Inputs, Program, Routes, Services, now};
 /// The state of the services in mode Auto.
 #[derive(Default)]
 pub(super) struct AutoModes {
-    /// Those that are forwarded.
+    /// The listeners that are forwarded.
     pub(super) nat: BTreeSet<AutoKey>,
-    /// Those whose probes have failed, here or on the node that this one follows.
+    /// The listeners whose probes have failed, here or on the node that this one follows.
     pub(super) failed: BTreeSet<AutoKey>,
     /// The TCP services whose new connections wait.
     pub(super) undecided: BTreeMap<AutoKey, Arc<Wait>>,
-    /// Those whose wait is over without a decision.
+    /// The listeners whose wait is over without a decision.
     overdue: BTreeSet<AutoKey>,
 }
 

@@ -21,7 +21,7 @@ pub(super) struct Liveness {
     pub(super) is_dead: bool,
 }
 
-/// What a tick knows of a peer.
+/// The evidence of a peer's liveness at one tick.
 #[derive(Clone, Copy, Debug)]
 enum Sign {
     Heard,

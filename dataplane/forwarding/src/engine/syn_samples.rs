@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn listener_is_named_if_it_answers_nobody_or_drops_a_known_client() {
-        let [known, stranger] = [1, 2].map(|last| IpAddr::from([192, 0, 2, last]));
+        let [known, unknown] = [1, 2].map(|last| IpAddr::from([192, 0, 2, last]));
         let mut samples = Samples::default();
         let run = |samples: &mut Samples, client, seconds: std::ops::Range<i64>| {
             seconds
@@ -134,7 +134,7 @@ mod tests {
         assert_eq!(run(&mut samples, known, 2..3), Some(known));
         assert_eq!(samples.dropped(3 * SECOND + MEMORY), None);
         samples.answered(known);
-        assert_eq!(run(&mut samples, stranger, 4..9), None);
+        assert_eq!(run(&mut samples, unknown, 4..9), None);
         assert_eq!(run(&mut samples, known, 9..10), Some(known));
     }
 }

@@ -15,7 +15,7 @@ const RECENTLY: Duration = Duration::from_millis(100);
 /// The bound of [`PassiveCheck::trust`], in either direction.
 const MAX_TRUST: i32 = 16;
 
-/// What a UDP flow shows about its endpoint.
+/// The outcome of a UDP flow, for its endpoint's passive health check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FlowOutcome {
     /// This client has opened a flow, and may expect a reply.

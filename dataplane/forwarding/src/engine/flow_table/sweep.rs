@@ -458,7 +458,7 @@ fn refresh_affinity(slot: u32, service: Option<&Service>, operations: &mut Vec<O
     i64::from(service.map_or(u32::MAX, Service::affinity_seconds).max(1)) * SECOND / 4
 }
 
-/// What a change of a UDP flow shows about its endpoint, beyond the bytes that have passed this node.
+/// The passive health event of a changed UDP flow: a refusal, or a reply through another node.
 fn datagram_outcome(flow: &Flow, before: u32) -> Option<Event> {
     match before & flag::CHANGED != 0 && !flow.is_tcp() {
         true if flow.has(flag::REFUSED) => Some(Event::Unreachable),
