@@ -5,5 +5,5 @@ cd "$(dirname "$0")/.."
 
 target=${CARGO_TARGET_DIR:-$PWD/target}
 cargo build --locked --release --package guideway-node >&2
-cargo build --locked --profile test --package guideway-programs --bin handover >&2
-GUIDEWAY_BINARY=$target/release/guideway exec "$target/debug/handover"
+cargo build --locked --profile test --package guideway-programs --bin upgrade-pause >&2
+GUIDEWAY_BINARY=$target/release/guideway exec "$target/debug/upgrade-pause"

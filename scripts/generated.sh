@@ -64,6 +64,7 @@ generated docs/reference/cli.md "$guideway" cli-reference
 python3 model/maglev/testdata/vectors.py --"${mode#--}"
 schemas="${CARGO_TARGET_DIR:-target}/debug/examples/schemas"
 generated docs/reference/fields.md "$schemas" --fields
+generated web-ui/src/api/settings.json "$schemas" --settings
 if [[ $mode == --check ]]; then
   "$schemas" --check docs/schemas || stale+=(docs/schemas)
 else

@@ -71,6 +71,10 @@ pub(crate) enum Computed {
     PacketTrace,
     /// Applies several objects atomically.
     ChangeSet,
+    /// A service's objects as one.
+    ExposedService,
+    /// What is wrong.
+    Problem,
     /// The configuration history.
     Revision,
     /// Restores an earlier revision.
@@ -161,7 +165,15 @@ const fn access(
 
 const AUTHORIZATION: &str = "authorization.k8s.io";
 
-const COMPUTED: [Resource; 26] = [
+const TRAFFIC_STATS: Resource = computed(
+    Computed::TrafficStats,
+    "TrafficStats",
+    "trafficstats",
+    "trafficstats",
+    &[],
+);
+
+const COMPUTED: [Resource; 28] = [
     Resource {
         group: "apiextensions.k8s.io",
         version: "v1",
@@ -198,13 +210,7 @@ const COMPUTED: [Resource; 26] = [
     ),
     computed(Computed::Pool, "Pool", "pools", "pool", &[]),
     computed(Computed::Certificate, "Certificate", "certificates", "certificate", &[]),
-    computed(
-        Computed::TrafficStats,
-        "TrafficStats",
-        "trafficstats",
-        "trafficstats",
-        &[],
-    ),
+    TRAFFIC_STATS,
     computed(
         Computed::ClosedSession,
         "ClosedSession",
@@ -225,6 +231,14 @@ const COMPUTED: [Resource; 26] = [
         namespaced: false,
         ..computed(Computed::PacketTrace, "PacketTrace", "packettraces", "packettrace", &[])
     },
+    computed(
+        Computed::ExposedService,
+        "ExposedService",
+        "exposedservices",
+        "exposedservice",
+        &["exposed"],
+    ),
+    computed(Computed::Problem, "Problem", "problems", "problem", &[]),
     computed(Computed::Switchover, "Switchover", "switchovers", "switchover", &[]),
     computed(Computed::ChangeSet, "ChangeSet", "changesets", "changeset", &[]),
     Resource {
@@ -308,6 +322,7 @@ const WATCH_VERBS: &[Verb] = &[Verb::Get, Verb::List, Verb::Watch];
 const GROUP_VERBS: &[Verb] = &[Verb::List, Verb::Watch];
 const LIST_VERBS: &[Verb] = &[Verb::List];
 const REVIEW_VERBS: &[Verb] = &[Verb::Create];
+const SERVICE_VERBS: &[Verb] = &[Verb::Create, Verb::Delete, Verb::Get, Verb::List, Verb::Patch];
 const SESSION_VERBS: &[Verb] = &[Verb::Delete, Verb::DeleteCollection, Verb::Get, Verb::List, Verb::Watch];
 
 /// Verbs of the `/status` subresource.
@@ -367,7 +382,8 @@ impl Resource {
             Source::Computed(Computed::SessionGroup) => GROUP_VERBS,
             Source::Computed(Computed::Certificate) => READ_VERBS,
             Source::Computed(Computed::TrafficStats | Computed::ClosedSession) => READ_VERBS,
-            Source::Computed(Computed::AuditRecord) => LIST_VERBS,
+            Source::Computed(Computed::AuditRecord | Computed::Problem) => LIST_VERBS,
+            Source::Computed(Computed::ExposedService) => SERVICE_VERBS,
             Source::Computed(Computed::Revision) => READ_VERBS,
             Source::Computed(Computed::Rollback | Computed::Confirmation | Computed::RolloutReview) => REVIEW_VERBS,
             Source::Computed(Computed::Session) => SESSION_VERBS,
@@ -375,6 +391,15 @@ impl Resource {
             Source::Computed(
                 Computed::RouteReview | Computed::PoolReview | Computed::ChangeSet | Computed::Access(_),
             ) => REVIEW_VERBS,
+        }
+    }
+
+    /// The resource whose permissions a request needs. A kind that only presents others has none of its own, so that existing roles cover it.
+    pub(crate) fn authorized_as(&self) -> Resource {
+        match self.source {
+            Source::Computed(Computed::ExposedService) => Resource::stored(Kind::Gateway),
+            Source::Computed(Computed::Problem) => TRAFFIC_STATS,
+            Source::Computed(_) | Source::Stored(_) => *self,
         }
     }
 
@@ -406,7 +431,7 @@ impl Resource {
     /// Whether a delete returns the object instead of a `Status`. This must match Kubernetes, because generated clients
     /// decode only one of the two.
     pub(crate) fn delete_returns_object(&self) -> bool {
-        self.group.is_empty() && self.name == "Service"
+        (self.group.is_empty() && self.name == "Service") || self.source == Source::Computed(Computed::ExposedService)
     }
 
     /// Whether strategic merge patch is supported. As in Kubernetes, only built-in groups support it.

@@ -16,6 +16,7 @@ mod drains;
 mod dry_run;
 mod endpoint_health;
 mod events;
+mod exposed_services;
 mod failures;
 mod fairness;
 mod forms;

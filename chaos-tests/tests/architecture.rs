@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use guideway_chaos_tests::repository::{self, Graph};
 
 /// Our crates that each of our crates may need directly.
-const MAY_SEE: [(&str, &[&str]); 40] = [
+const MAY_SEE: [(&str, &[&str]); 42] = [
     ("metrics", &[]),
     ("maglev", &[]),
     ("resources", &["maglev"]),
@@ -27,14 +27,16 @@ const MAY_SEE: [(&str, &[&str]); 40] = [
     ("vip", &["metrics", "netlink", "plan"]),
     ("forwarding", &["accounting", "metrics", "netlink", "plan"]),
     ("kubernetes", &["metrics", "model"]),
-    ("acme", &["model"]),
+    ("expose", &["model"]),
+    ("https", &["model", "x509"]),
+    ("acme", &["https", "model"]),
     ("import", &["plan"]),
     ("haproxy", &["import"]),
     ("duties", &["model"]),
-    ("oidc", &["model", "x509"]),
-    ("api", &["identity", "metrics", "model", "oidc"]),
+    ("oidc", &["https", "model"]),
+    ("api", &["expose", "identity", "metrics", "model", "oidc"]),
     ("system", &["model"]),
-    ("config", &["consensus", "dataplane", "model", "system"]),
+    ("config", &["consensus", "dataplane", "https", "model", "system"]),
     ("client", &["identity", "model", "oidc", "system"]),
     (
         "admin",
@@ -65,6 +67,7 @@ const MAY_SEE: [(&str, &[&str]); 40] = [
             "consensus",
             "dataplane",
             "demo",
+            "expose",
             "host-check",
             "identity",
             "import",
@@ -91,6 +94,7 @@ const MAY_SEE: [(&str, &[&str]); 40] = [
             "duties",
             "forwarding",
             "health",
+            "https",
             "identity",
             "kubernetes",
             "maglev",
@@ -173,7 +177,7 @@ const LAYERS: [(&str, &str); 9] = [
     (
         "model/state",
         "admin_request built_in_roles cluster_keys history naming outcome user_event command state wire fixture \
-         serving impact inventory plan rbac review",
+         serving problems impact inventory plan rbac review",
     ),
     (
         "api",

@@ -96,7 +96,7 @@ pub(crate) fn blocked_source_address_is_named_before_a_client_connects(site: &mu
              add rule ip host in ip saddr {source} drop'"
         ),
     );
-    let status = site.wait_for_status("box-1 has a host problem (SourceAddressBlocked)", true);
+    let status = site.wait_for_status("node box-1: SourceAddressBlocked", true);
     assert!(
         status.contains(&format!("not the NAT source address {source}")),
         "{status}"
@@ -125,7 +125,7 @@ pub(crate) fn dry_run_counts_resets_when_probes_do_not_arrive(site: &mut Site) {
         "nft 'add table netdev faults; add chain netdev faults guard {{ type filter hook egress device port1 priority 0; }}; \
          add rule netdev faults guard ip daddr {peer} drop'"
     ));
-    site.wait_for_status("box-1 has a host problem (InterfaceIsolated)", true);
+    site.wait_for_status("node box-1: InterfaceIsolated", true);
     wait_for_dry_run(true);
     site.lab.pass_frames();
     wait_for_dry_run(false);

@@ -77,6 +77,13 @@ pub(crate) fn servers_are_added_and_removed_one_at_a_time(cluster: &Cluster) {
     expose(&format!(
         "--port {port} --to {a}:81 --to {b}:81 --weight {b}=5 --close-on-down"
     ));
+    let preview = cli.must(&format!("expose db --add {c} --dry-run"));
+    assert!(preview.err.contains("backend/db configured (dry run)"), "{preview:?}");
+    assert!(
+        [a, b, c].iter().all(|ip| preview.out.contains(&ip.to_string())),
+        "{preview:?}"
+    );
+    assert_eq!(endpoints(), (format!("{a}:81 1, {b}:81 5"), true));
     assert!(!expose(&format!("--add {c} --add {b}")).contains("removed"));
     assert_eq!(endpoints(), (format!("{a}:81 1, {b}:81 5, {c}:81 1"), true));
     assert!(expose(&format!("--remove {a} --check redis")).contains(&format!("removed from the service: {a}:81\n")));

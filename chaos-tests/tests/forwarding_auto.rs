@@ -72,7 +72,7 @@ pub(crate) fn auto_falls_back_to_the_proxy_and_says_why(site: &mut Site) {
     assert!(
         !site
             .wait_for_status("No listener has a problem", true)
-            .contains("host problem")
+            .contains("Problems:")
     );
     let rules = site
         .lab

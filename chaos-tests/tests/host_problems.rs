@@ -39,7 +39,7 @@ pub(crate) fn refused_program_is_reported_everywhere(site: &mut Site) {
         .must(3, &format!("{} check-host --json || true", binary.display()));
     let [verdict, found] = host_check(&report, "kernel forwarding");
     assert!(verdict == "change" && found.contains(VERDICT), "{found}");
-    let status = site.wait_for_status("box-3 has a host problem (ProgramNotLoaded)", true);
+    let status = site.wait_for_status("node box-3: ProgramNotLoaded", true);
     assert!(status.contains(VERDICT), "{status}");
     let gauge = |node| {
         site.sample(

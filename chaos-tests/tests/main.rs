@@ -104,6 +104,7 @@ mod packet_trace;
 mod port_ranges;
 mod postgres_sni;
 mod power_cuts;
+mod problems;
 mod proxy_protocol;
 mod quic;
 mod readiness;

@@ -4,6 +4,6 @@ mod architecture;
 mod house;
 mod licenses;
 mod released_data;
-mod released_handover;
 mod released_interfaces;
+mod released_upgrade_protocol;
 mod same_endpoint;

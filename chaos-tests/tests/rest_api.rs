@@ -15,11 +15,11 @@ pub(crate) fn rest_guide_commands_work(cluster: &Cluster) {
     let variables = [
         ("BINARY", binary::guideway().display().to_string()),
         ("PORT", port.to_string()),
-        ("ENDPOINT_IP", endpoint.address().ip().to_string()),
-        ("ENDPOINT_PORT", endpoint.address().port().to_string()),
+        ("SERVER", endpoint.address().to_string()),
+        ("SECOND_SERVER", format!("{}:{port}", cluster.addresses().endpoint(1))),
     ];
     let blocks = page::blocks(Path::new("docs/start/rest-api.md"));
-    let [token, setup, access, create, status, change, delete] = blocks.as_slice() else {
+    let [token, setup, create, read, change, problems, delete] = blocks.as_slice() else {
         panic!("docs/start/rest-api.md has {} blocks", blocks.len());
     };
     let kubectl = Kubectl::new(cluster.kubeconfig());
@@ -33,17 +33,21 @@ pub(crate) fn rest_guide_commands_work(cluster: &Cluster) {
     };
 
     run(token);
-    let listed = wait::until("the token is accepted", || shell(access));
-    assert!(listed.contains("GatewayList"), "{listed}");
+    wait::until("the token is accepted", || shell(problems));
 
     run(create);
     cluster.wait_traffic(&[0, 1, 2], port, "the endpoint", |answer| {
         matches!(answer, Answer::Label(_))
     });
-    let watched = run(status);
-    assert!(watched.contains("Programmed"), "{watched}");
-    let changed = run(change);
-    assert!(changed.contains("healthCheck"), "{changed}");
+    let shows = |block: &Block, text: &str| {
+        wait::until(text, || {
+            shell(block).and_then(|body| body.contains(text).then_some(()).ok_or(body))
+        });
+    };
+    shows(read, r#""phase":"Serving""#);
+    assert!(shell(create).is_err_and(|failure| failure.contains("409")));
+    run(change);
+    shows(problems, r#""reason":"EndpointDown""#);
 
     run(delete);
     cluster.wait_traffic(&[0, 1, 2], port, "a closed port", |answer| {

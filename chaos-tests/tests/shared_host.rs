@@ -100,7 +100,7 @@ pub(crate) fn vpn_that_starts_later_captures_no_second_chance(site: &mut Site) {
     assert_second_chance(site, &route, (1, 2), || site.lab.restart_vpn(1));
 
     site.lab.must(1, "ip rule add pref 1 table main");
-    let status = site.wait_for_status("box-1 has a host problem (SecondChanceUnavailable)", true);
+    let status = site.wait_for_status("node box-1: SecondChanceUnavailable", true);
     assert!(status.contains("another routing rule captures"), "{status}");
     site.lab.must(1, "ip rule del pref 1");
 }

@@ -84,7 +84,6 @@ pub use crate::raft::read::ReadError;
 pub use crate::raft::status::{Status, StoreHealth};
 pub use crate::runtime::metrics::{QueuedRequest, describe as describe_metrics};
 pub use crate::server::Consensus;
-pub use crate::server::handover::Suspended;
 pub use crate::server::join_tokens::InviteError;
 #[doc(hidden)]
 #[deprecated(note = "use `LocalClient`")]
@@ -97,3 +96,4 @@ pub use crate::server::rpc::PeerRpcError;
 #[doc(hidden)]
 #[deprecated(note = "use `PeerRpcError`")]
 pub use crate::server::rpc::PeerRpcError as AskError;
+pub use crate::server::upgrade::Suspended;

@@ -10,6 +10,7 @@ pub(crate) mod instance;
 pub(crate) mod leader_contact;
 pub(crate) mod leadership;
 pub(crate) mod messages;
+mod pings;
 pub(crate) mod propose;
 pub(crate) mod quorum;
 pub(crate) mod read;

@@ -2,11 +2,11 @@
 
 mod admin;
 mod handler;
-pub(crate) mod handover;
 pub(crate) mod join_tokens;
 pub(crate) mod local_client;
 pub mod readers;
 pub(crate) mod rpc;
+pub(crate) mod upgrade;
 
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
@@ -288,7 +288,13 @@ impl Consensus {
 
     /// Why a member does not answer this node, if a fault of its host is known to be the cause.
     pub fn fault_of_peer(&self, node: NodeId) -> Option<HostFault> {
-        faults::of_peer(&self.node.context, node)
+        faults::of_peer(&self.node.context, node, false)
+    }
+
+    /// Like [`Consensus::fault_of_peer`], for a member that is known to run, such as by its failover heartbeats.
+    #[doc(hidden)]
+    pub fn fault_of_running_peer(&self, node: NodeId) -> Option<HostFault> {
+        faults::of_peer(&self.node.context, node, true)
     }
 
     /// The timestamp that this node would give a proposal: [`Consensus::agreed_time`], or later if the state is ahead.

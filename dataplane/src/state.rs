@@ -8,12 +8,12 @@ pub(crate) mod descriptors;
 pub(crate) mod desired_pins;
 mod fair_set;
 pub(crate) mod flows;
-pub(crate) mod handover;
 pub(crate) mod handover_results;
 pub(crate) mod inspect;
 pub(crate) mod limits;
 pub(crate) mod schedulers;
 mod unhealthy;
+pub(crate) mod upgrade;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -281,7 +281,7 @@ pub(crate) enum WorkerCommand {
     /// Run a session query.
     Inspect(QueryRequest),
     /// Take a step of an in-place upgrade.
-    Handover(handover::HandoverCommand),
+    Upgrade(upgrade::UpgradeCommand),
     /// Close every listener and take no new session.
     Quiesce,
     /// Close every session with `node_shutdown` and end.

@@ -221,7 +221,7 @@ impl Flows {
 
     /// Forwards datagrams that other workers received for this worker's flows.
     pub(crate) fn take_handed(&mut self, ring: &mut Option<Reactor>) {
-        while let Some(handed) = self.state.shared.udp.handover_queues[self.state.worker_index].pop() {
+        while let Some(handed) = self.state.shared.udp.migration_queues[self.state.worker_index].pop() {
             let dialled = handed.id.dialled();
             let found = (0..self.state.listeners.slots()).find(|index| {
                 let listener = self.state.listeners.tenant(*index);

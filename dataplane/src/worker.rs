@@ -9,9 +9,9 @@
 //! Listening sockets are level-triggered. Session sockets are edge-triggered and registered once, except for slow
 //! clients. Sessions cache their readiness, and make a system call only when it is likely to make progress.
 
-mod handover;
 mod idle_trim;
 mod inspection;
+mod upgrade;
 
 use std::collections::VecDeque;
 use std::mem::MaybeUninit;
@@ -35,7 +35,7 @@ use crate::io::clock::WorkerClock;
 use crate::io::token::Token;
 use crate::io::uring::Ring;
 use crate::io::uring::reactor::Reactor;
-use crate::state::handover::HandoverCommand;
+use crate::state::upgrade::UpgradeCommand;
 use crate::state::{Shared, WorkerCommand, WorkerHandle};
 use crate::tcp::acceptor::Acceptors;
 use crate::tcp::sessions::Sessions;
@@ -284,8 +284,8 @@ impl Worker {
         let is_due = match self.commands.front()? {
             WorkerCommand::Plan(change) => self.acceptors.cancel_multishot(|socket| change.closes(socket)),
             WorkerCommand::Quiesce | WorkerCommand::Finish => self.acceptors.cancel_multishot(|_| true),
-            WorkerCommand::Handover(command) => {
-                !matches!(command, HandoverCommand::Freeze { .. }) || self.acceptors.cancel_multishot(|_| true)
+            WorkerCommand::Upgrade(command) => {
+                !matches!(command, UpgradeCommand::Freeze { .. }) || self.acceptors.cancel_multishot(|_| true)
             }
             WorkerCommand::Listen(..) | WorkerCommand::Inspect(_) => true,
         };
@@ -317,7 +317,7 @@ impl Worker {
                     }
                 }
                 WorkerCommand::Inspect(request) => self.inspections.push(request),
-                WorkerCommand::Handover(command) => self.run_handover(command),
+                WorkerCommand::Upgrade(command) => self.run_upgrade(command),
                 WorkerCommand::Quiesce => {
                     self.quiescing = true;
                     self.acceptors.close_all(&mut self.sessions);

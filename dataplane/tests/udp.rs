@@ -2,8 +2,8 @@
 
 mod choice;
 mod ends;
-mod handover;
 mod limits;
 mod listeners;
+mod migration;
 mod plans;
 mod relay;

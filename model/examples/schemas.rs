@@ -1,6 +1,6 @@
 //! Writes the JSON Schema of every kind and version to a directory:
 //! `cargo run -p guideway-model --example schemas DIRECTORY`. With `--check`, writes nothing and fails on a stale or
-//! extra file. With `--fields` alone, prints the field reference.
+//! extra file. With `--fields` alone, prints the field reference, and with `--settings` the data of the dashboard's forms.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -15,6 +15,10 @@ fn main() -> io::Result<ExitCode> {
     let mut arguments: Vec<String> = env::args().skip(1).collect();
     if arguments == ["--fields"] {
         write!(io::stdout(), "{}", guideway_model::fields::page())?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    if arguments == ["--settings"] {
+        write!(io::stdout(), "{}", guideway_model::fields::form_settings())?;
         return Ok(ExitCode::SUCCESS);
     }
     let check = arguments.iter().any(|argument| argument == "--check");

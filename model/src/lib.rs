@@ -14,7 +14,7 @@ mod compat;
 pub use guideway_plan::{ban, diagnosis, digest, floating, flow, lease, session, trace};
 pub use guideway_resources::{certificate, duration, fields, kind, object, resource, schema, sealing};
 pub use guideway_state::{
-    admin_request, cluster_keys, command, history, impact, naming, outcome, review, serving, user_event, wire,
+    admin_request, cluster_keys, command, history, impact, naming, outcome, problems, review, serving, user_event, wire,
 };
 
 pub use crate::command::{Command, Proposal};

@@ -54,6 +54,7 @@ pub(crate) struct DataPath {
     offer: watch::Sender<Offer>,
     relay: watch::Sender<Option<mpsc::Sender<RelayRequest>>>,
     challenge_states: watch::Sender<ChallengeStates>,
+    host_problems_since: watch::Sender<Vec<(String, guideway_model::meta::UnixMillis)>>,
     /// The log index up to which this node serves the state, and has reported the results.
     served: watch::Sender<u64>,
     permits: Arc<Semaphore>,
@@ -97,6 +98,7 @@ impl DataPath {
             offer: watch::Sender::default(),
             relay: watch::Sender::default(),
             challenge_states: watch::Sender::default(),
+            host_problems_since: watch::Sender::default(),
             served: watch::Sender::default(),
             permits: Arc::new(Semaphore::new(MAX_BLOCKING_CALLS as usize)),
         }
@@ -274,14 +276,35 @@ impl DataPath {
         })
     }
 
+    /// The problems of forwarding and of leases, each as a reason and a message.
+    fn host_problems(&self) -> Vec<(String, String)> {
+        let problems = self.forwarding.forwarder.host_problems().into_iter();
+        let problems = problems.map(|(problem, message)| (problem.reason().to_owned(), message));
+        problems.chain(self.leases.problem()).collect()
+    }
+
+    /// Notes each second when the host's problems began, until the task is dropped.
+    pub(crate) async fn time_host_problems(self, consensus: Consensus) {
+        let mut ticks = tokio::time::interval(Duration::from_secs(1));
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            let faults = consensus.faults().into_iter().map(|fault| fault.reason.to_owned());
+            let reasons = faults.chain(self.host_problems().into_iter().map(|(reason, _)| reason));
+            let known = self.host_problems_since.borrow().clone();
+            let start = |reason: String| {
+                let earlier = known.iter().find(|(own, _)| *own == reason).cloned();
+                earlier.unwrap_or_else(|| (reason, consensus.agreed_time()))
+            };
+            self.host_problems_since.send_replace(reasons.map(start).collect());
+        }
+    }
+
     /// Fills in the session count, the host's problems, the plan generation and the I/O driver.
     pub(crate) fn fill_stats(&self, stats: &mut NodeStats) {
         stats.sessions = self.forwarded_sessions();
-        let problems = self.forwarding.forwarder.host_problems().into_iter();
-        stats.host_problems = problems
-            .map(|(problem, message)| (problem.reason().to_owned(), message))
-            .collect();
-        stats.host_problems.extend(self.leases.problem());
+        stats.host_problems = self.host_problems();
+        stats.host_problems_since.clone_from(&self.host_problems_since.borrow());
         if let Some(data_plane) = self.data_plane().as_ref() {
             let (traffic, running) = (data_plane.stats(), data_plane.driver());
             stats.sessions += traffic.sessions;

@@ -54,9 +54,9 @@
 //! ## An in-place upgrade
 //!
 //! `guideway upgrade` asks the node through `control.sock` in the data directory. The node starts the new binary, closes its store
-//! (`consensus/src/server/handover.rs`), and sends its state over a socket pair; `src/lifecycle/upgrade.rs` has the protocol (ADR 0029).
-//! Workers export and import sessions in `dataplane/src/worker/handover.rs`, so a new field of a session or flow that must survive needs a
-//! place in `dataplane/src/state/handover/format.rs`. Other components pass named file descriptors with a payload
+//! (`consensus/src/server/upgrade.rs`), and sends its state over a socket pair; `src/lifecycle/upgrade.rs` has the protocol (ADR 0029).
+//! Workers export and import sessions in `dataplane/src/worker/upgrade.rs`, so a new field of a session or flow that must survive needs a
+//! place in `dataplane/src/state/upgrade/format.rs`. Other components pass named file descriptors with a payload
 //! (`src/system/sections.rs`); so does the forwarder with its flow table (`dataplane/forwarding/src/engine/flow_table/import.rs`).
 #![forbid(unsafe_code)]
 

@@ -36,7 +36,7 @@ use crate::telemetry::syslog::{SyslogError, SyslogSinks};
 pub use self::stop::StopReport;
 pub use self::upgrade::take_over::TakeOverError;
 
-/// A node that serves. Dropping it ends its tasks without any handover, as a crash would.
+/// A node that serves. Dropping it ends its tasks without passing anything on, as a crash would.
 pub struct Node {
     id: NodeId,
     incarnation: Incarnation,
@@ -103,7 +103,7 @@ pub enum StartError {
     /// The process is out of file descriptors.
     #[error("failed to set up a listening socket: {0}")]
     Socket(io::Error),
-    /// In an in-place upgrade, the handover from the old process failed.
+    /// In an in-place upgrade, taking over from the old process failed.
     #[error(transparent)]
     TakeOver(#[from] TakeOverError),
 }

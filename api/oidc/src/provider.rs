@@ -35,7 +35,7 @@ impl Provider {
     /// # Errors
     /// The provider is unreachable, or its metadata is invalid or names another issuer.
     pub async fn discover(issuer: &str, authority_pem: Option<&str>) -> Result<Provider, ProviderError> {
-        let http = HttpClient::new(authority_pem)?;
+        let http = HttpClient::new(authority_pem).await?;
         let base = issuer.strip_suffix('/').unwrap_or(issuer);
         let url = Url::parse(&format!("{base}/.well-known/openid-configuration"));
         let url = url.map_err(|error| ProviderError::Unreachable {

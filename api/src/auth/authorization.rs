@@ -39,15 +39,16 @@ pub(crate) fn check_verb(server: &Server, target: &Target, verb: &str, name: &st
 }
 
 /// Like [`check_verb`], against the given state.
-fn check_in(state: &State, target: &Target, verb: &str, name: &str) -> Result<(), Status> {
+pub(crate) fn check_in(state: &State, target: &Target, verb: &str, name: &str) -> Result<(), Status> {
     let namespace = match target.resource.source {
         // A Namespace object is authorized within its own namespace.
         Source::Stored(Kind::Namespace) => name,
         Source::Stored(_) | Source::Computed(_) => target.namespace.as_deref().unwrap_or_default(),
     };
+    let resource = target.resource.authorized_as();
     let on = ResourceAttributes {
-        group: target.resource.group,
-        resource: target.resource.plural,
+        group: resource.group,
+        resource: resource.plural,
         subresource: if target.status { "status" } else { "" },
         namespace,
         name,
@@ -57,6 +58,16 @@ fn check_in(state: &State, target: &Target, verb: &str, name: &str) -> Result<()
         return Ok(());
     }
     Err(forbidden(&target.resource, name, &target.caller, &attributes))
+}
+
+/// Whether a caller may list a cluster-scoped resource of Guideway's group.
+pub(crate) fn can_list(state: &State, caller: &Caller, resource: &str) -> bool {
+    let on = ResourceAttributes {
+        group: "guideway.dev",
+        resource,
+        ..ResourceAttributes::default()
+    };
+    authorize(state, &caller.user, &Attributes::resource("list", on)).allowed
 }
 
 /// Whether a caller may get a namespace's TLSRoutes, which can share a port with other namespaces.

@@ -145,6 +145,11 @@ impl Status {
         .about(resource.group, resource.plural, name)
     }
 
+    /// 409: a service would collide with what the cluster already has.
+    pub(crate) fn collision(message: impl Into<String>) -> Status {
+        Status::new(StatusCode::CONFLICT, "Conflict", message)
+    }
+
     /// 409: an apply would change fields of other managers; each is a cause, as kubectl prints them.
     pub(crate) fn apply_conflict(conflicts: &[Conflict]) -> Status {
         let message = match conflicts {
@@ -378,6 +383,11 @@ impl Status {
     /// Whether the reason is `Conflict`.
     pub(crate) fn is_conflict(&self) -> bool {
         self.0.reason == "Conflict"
+    }
+
+    /// Whether a server-side apply conflicts with another field manager.
+    pub(crate) fn is_field_conflict(&self) -> bool {
+        (self.0.details.causes.iter()).any(|cause| cause.reason == "FieldManagerConflict")
     }
 
     /// Whether the name was taken.

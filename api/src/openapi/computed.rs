@@ -86,6 +86,8 @@ fn body(source: Computed) -> Value {
         Computed::PacketTrace => create_only::<types::packet_trace::TraceSpec, types::packet_trace::TraceStatus>(
             "Follows one client's traffic on every node, without its payload. Create-only; not stored.",
         ),
+        Computed::ExposedService => derived::<types::exposed_service::ServiceBody>(),
+        Computed::Problem => derived::<types::problem::ProblemBody>(),
         Computed::Revision => derived::<revision::RevisionBody>(),
         Computed::Rollback => create_only::<revision::RollbackSpec, revision::RollbackStatus>(
             "Restores the configuration of an earlier revision, atomically. Create-only; not stored.",
@@ -166,6 +168,9 @@ fn structural(generated: &Value) -> Value {
     }
     if let Some(items) = schema.get("items") {
         published.insert("items".to_owned(), structural(items));
+    }
+    if let Some(values) = schema.get("additionalProperties").filter(|values| values.is_object()) {
+        published.insert("additionalProperties".to_owned(), structural(values));
     }
     if let Some(preserve) = schema.get(PRESERVE_UNKNOWN) {
         published.insert(PRESERVE_UNKNOWN.to_owned(), preserve.clone());

@@ -110,6 +110,7 @@ impl Operations<'_> {
             Source::Computed(Computed::Revision) if verb == Verb::Get => &[REVISION],
             Source::Computed(Computed::SessionGroup) if selects => &[SESSION, SESSION_GROUPS],
             Source::Computed(Computed::TrafficStats) => &[TRAFFIC_STATS],
+            Source::Computed(Computed::ExposedService) if verb.writes() => &[CONFIRM_WITHIN],
             Source::Computed(_) | Source::Stored(_) => &[],
         };
         let own = own.iter().copied().flatten().map(described);
@@ -125,6 +126,9 @@ impl Operations<'_> {
         };
         match verb {
             Verb::Create | Verb::Update => Some(content(&["application/json", "application/yaml"], object)),
+            Verb::Patch if self.resource.source == Source::Computed(Computed::ExposedService) => {
+                Some(content(&[patch::MERGE_PATCH, "application/json"], object))
+            }
             Verb::Patch => Some(content(patch::content_types(self.resource), &json!({}))),
             Verb::Delete | Verb::DeleteCollection => Some(content(&["application/json"], &json!({ "type": "object" }))),
             Verb::Get | Verb::List | Verb::Watch => None,
@@ -176,6 +180,12 @@ const REVISION: &[Parameter] = &[(
     "since",
     INTEGER,
     "Return all changes after this revision. Defaults to the previous revision.",
+)];
+
+const CONFIRM_WITHIN: &[Parameter] = &[(
+    "confirmWithin",
+    STRING,
+    "The cluster rolls the change back unless a Confirmation follows within this duration.",
 )];
 
 const SESSION_ORDER: &[Parameter] = &[(

@@ -24,13 +24,21 @@ pub struct Staleness {
 }
 
 impl Staleness {
+    /// Whether enough voters answer for a quorum, so that the cause is not their absence.
+    pub(crate) fn reaches_majority(&self) -> bool {
+        2 * self.reachable > self.voters
+    }
+
     /// The warning of every response. Clients recognise it by its first words.
     pub(crate) fn warning(&self, now: Timestamp) -> String {
-        format!(
-            "no quorum: this node has no leader and reaches {} of {} voters; its data may be up to {} s old",
-            self.reachable,
-            self.voters,
-            (now.unix_seconds - Timestamp::from(self.since).unix_seconds).max(0)
-        )
+        let state = match self.reaches_majority() {
+            true => "no leader: this node has none, although the other voters answer it".to_owned(),
+            false => format!(
+                "no quorum: this node has no leader and reaches {} of {} voters",
+                self.reachable, self.voters
+            ),
+        };
+        let age = (now.unix_seconds - Timestamp::from(self.since).unix_seconds).max(0);
+        format!("{state}; its data may be up to {age} s old")
     }
 }

@@ -13,6 +13,7 @@ mod kubernetes;
 mod live;
 mod rebalances;
 mod revisions;
+mod services;
 mod survival;
 mod traffic;
 

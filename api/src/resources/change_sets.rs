@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use axum::body::Body;
-use axum::http::{Response, StatusCode};
+use axum::http::Response;
 use guideway_model::command::Part;
 use guideway_model::object::ObjectKey;
 use guideway_model::outcome::{Cause, CauseReason};
@@ -20,14 +20,14 @@ use crate::auth::authorization;
 use crate::catalog::{Resource, Source, Verb};
 use crate::context::Server;
 use crate::http::body::Payload;
+use crate::http::metrics;
 use crate::http::query::{Freshness, WriteParameters};
 use crate::http::status::Status;
-use crate::http::{metrics, response};
 use crate::ownership::Takeover;
 use crate::request::target::Target;
-use crate::resources::reviews::{Received, complete, received};
+use crate::resources::create_only::Received;
 use crate::resources::types::change_set::{AppliedObject, ApplyResult, ChangeSetSpec, ChangeSetStatus};
-use crate::resources::types::{RawObject, field_names, from_json, to_json};
+use crate::resources::types::{RawObject, from_json};
 use crate::rest::apply::Request;
 use crate::rest::decode;
 use crate::rest::patch::MAX_ATTEMPTS;
@@ -66,26 +66,58 @@ pub(crate) async fn create(
     parameters: &WriteParameters,
     payload: &Payload,
 ) -> Result<Response<Body>, Status> {
-    let Received {
-        mut body,
-        name,
-        warnings,
-    } = received(target, parameters, payload, &field_names::<ChangeSetSpec>())?;
-    let invalid = |cause| Status::invalid(&target.resource, &name, vec![cause]);
+    let mut received = Received::read::<ChangeSetSpec>(target, parameters, payload)?;
     // The response has the resulting objects instead of the spec.
-    let spec = body.as_object_mut().and_then(|body| body.shift_remove("spec"));
+    let spec = received.body.as_object_mut().and_then(|body| body.shift_remove("spec"));
     let spec: ChangeSetSpec = from_json(&spec.unwrap_or_default());
-    let takeover = takeover(&spec).map_err(invalid)?;
-    let (items, confirm_within_ms) = read(target, spec).map_err(invalid)?;
+    let set = Set::read(target, spec).map_err(|cause| received.invalid(vec![cause]))?;
+    let (status, warnings) = submit(server, target, parameters, &set).await?;
+    received.warnings.extend(warnings);
+    Ok(received.respond(status))
+}
+
+/// A valid `spec`.
+pub(super) struct Set {
+    items: Vec<Item>,
+    takeover: Takeover,
+    confirm_within_ms: Option<u64>,
+}
+
+impl Set {
+    pub(super) fn read(target: &Target, spec: ChangeSetSpec) -> Result<Set, Cause> {
+        let takeover = takeover(&spec)?;
+        let (items, confirm_within_ms) = read(target, spec)?;
+        Ok(Set {
+            items,
+            takeover,
+            confirm_within_ms,
+        })
+    }
+
+    /// Names each object in messages by its kind, for a caller who has not seen the set.
+    pub(super) fn named_by_kind(mut self) -> Set {
+        (self.items.iter_mut()).for_each(|item| item.target.resource.name.clone_into(&mut item.path));
+        self
+    }
+}
+
+/// Authorizes and applies a set. Returns the status and the warnings.
+pub(super) async fn submit(
+    server: &Server,
+    target: &Target,
+    parameters: &WriteParameters,
+    set: &Set,
+) -> Result<(ChangeSetStatus, Vec<String>), Status> {
+    let (items, confirm_within_ms) = (&set.items, set.confirm_within_ms);
     let parameters = WriteParameters {
         field_manager: Some(parameters.field_manager.clone().unwrap_or(parameters.writer.clone())),
         ..parameters.clone()
     };
     let mut requests = Vec::with_capacity(items.len());
-    for item in &items {
+    for item in items {
         let mut request = (item.request(server, &parameters)).map_err(|status| status.within(&item.path))?;
         if let Some(request) = &mut request {
-            request.takeover.clone_from(&takeover);
+            request.takeover.clone_from(&set.takeover);
         }
         requests.push(request);
     }
@@ -94,11 +126,7 @@ pub(crate) async fn create(
         dry_run: parameters.dry_run,
         purpose: Purpose::Change { confirm_within_ms },
     };
-    let (status, applied_warnings) = apply(server, &items, &requests, commit).await?;
-    complete(&mut body, to_json(status));
-    let mut response = response::json(StatusCode::CREATED, &target.view.one(target, body));
-    response::warn(&mut response, &[warnings, applied_warnings].concat());
-    Ok(response)
+    apply(server, items, &requests, commit).await
 }
 
 fn takeover(spec: &ChangeSetSpec) -> Result<Takeover, Cause> {

@@ -20,7 +20,8 @@ use crate::http::status::Status;
 use crate::request::target::Target;
 use crate::resources::{
     access_reviews, audit_records, certificates, change_sets, closed_sessions, confirmations, custom_resources,
-    endpoint_health, events, nodes, pins, pools, reviews, revisions, rollbacks, rollouts, sessions, traffic_stats,
+    endpoint_health, events, exposed_services, nodes, pins, pools, problems, reviews, revisions, rollbacks, rollouts,
+    sessions, traffic_stats,
 };
 use crate::rest::delete::DeleteOptions;
 use crate::rest::list::list_metadata;
@@ -59,6 +60,8 @@ async fn find(server: &Server, target: &Target, source: Computed, parameters: &P
         Computed::CustomResourceDefinition => custom_resources::find(parameters),
         Computed::Node => nodes::find(server, target, parameters).await,
         Computed::Event => events::find(server, target, parameters).await,
+        Computed::ExposedService => exposed_services::find(server, target, parameters).await,
+        Computed::Problem => problems::find(server, target, parameters).await,
         Computed::Pool => pools::find(server, target, parameters).await,
         Computed::TrafficStats => traffic_stats::find(server, target, parameters).await,
         Computed::Certificate => certificates::find(server, target, parameters).await,
@@ -116,6 +119,9 @@ pub(crate) async fn handle(
                 .into_response(target)
                 .await
         }
+        (Computed::ExposedService, _) => {
+            exposed_services::handle(server, target, verb, (parameters, &head.headers), &payload).await
+        }
         (Computed::Session, Verb::Delete) => {
             let options = DeleteOptions::read(parameters, &payload)?;
             sessions::delete(server, target, options).await
@@ -143,6 +149,7 @@ fn queries_nodes(source: Computed) -> bool {
             | Computed::Event
             | Computed::Node
             | Computed::PacketTrace
+            | Computed::Problem
             | Computed::Session
             | Computed::TrafficStats
     )

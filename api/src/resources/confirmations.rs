@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_model::object::FieldValidation;
 use guideway_model::{Command, ObjectKey, Outcome, Refusal, State, serving};
 
 use crate::audit::{Event, Record};
@@ -15,13 +14,12 @@ use crate::http::body::Payload;
 use crate::http::clock::now;
 use crate::http::errors::{not_committed, refused};
 use crate::http::query::{Freshness, WriteParameters};
-use crate::http::response;
 use crate::http::status::Status;
 use crate::request::target::Target;
-use crate::resources::reviews::{Received, complete, received};
+use crate::resources::create_only::Received;
 use crate::resources::rollbacks::{revision_number, target_of};
+use crate::resources::types::from_json;
 use crate::resources::types::revision::{ConfirmationSpec, ConfirmationStatus};
-use crate::resources::types::{field_names, from_json, to_json};
 
 /// Handles `POST`.
 pub(crate) async fn create(
@@ -30,20 +28,15 @@ pub(crate) async fn create(
     parameters: &WriteParameters,
     payload: &Payload,
 ) -> Result<Response<Body>, Status> {
-    // Ignoring a misspelt field would confirm the wrong revision.
-    let strict = WriteParameters {
-        fields: FieldValidation::Strict,
-        ..parameters.clone()
-    };
-    let Received { mut body, name, .. } = received(target, &strict, payload, &field_names::<ConfirmationSpec>())?;
-    let spec: ConfirmationSpec = from_json(&body["spec"]);
-    let wanted = revision_number(&body["spec"], "spec.revision", &spec.revision);
-    let wanted = wanted.map_err(|cause| Status::invalid(&target.resource, &name, vec![cause]))?;
+    let received = Received::read_strictly::<ConfirmationSpec>(target, payload)?;
+    let spec: ConfirmationSpec = from_json(&received.body["spec"]);
+    let wanted = revision_number(&received.body["spec"], "spec.revision", &spec.revision);
+    let wanted = wanted.map_err(|cause| received.invalid(vec![cause]))?;
     let state = server.state(Freshness::Linearizable).await?;
     let mut selected = awaiting(&state);
     selected.retain(|number, _| wanted.map_or_else(|| is_author(&state, target, *number), |wanted| wanted == *number));
     if selected.is_empty() {
-        return Err(not_pending(target, &name, wanted));
+        return Err(not_pending(target, &received.name, wanted));
     }
     for (number, keys) in selected
         .iter()
@@ -63,10 +56,9 @@ pub(crate) async fn create(
     if parameters.dry_run {
         target.caller.set_audited();
     } else {
-        commit(server, target, &name, &revisions).await?;
+        commit(server, target, &received.name, &revisions).await?;
     }
-    complete(&mut body, to_json(ConfirmationStatus { revisions }));
-    Ok(response::json(StatusCode::CREATED, &target.view.one(target, body)))
+    Ok(received.respond(ConfirmationStatus { revisions }))
 }
 
 /// The revisions that await confirmation, each with the objects concerned.

@@ -59,16 +59,16 @@ fn metadata(node: &NodeView) -> ObjectMeta {
 }
 
 /// The members by name, as this node sees them.
-struct Members {
-    nodes: Vec<NodeView>,
+pub(super) struct Members {
+    pub(super) nodes: Vec<NodeView>,
     state: Arc<State>,
-    staleness: Option<Staleness>,
+    pub(super) staleness: Option<Staleness>,
     /// Host problems of the members that did not answer.
-    silent: BTreeMap<NodeId, (String, String)>,
+    pub(super) silent: BTreeMap<NodeId, (String, String)>,
 }
 
 impl Members {
-    async fn fetch(server: &Server) -> Members {
+    pub(super) async fn fetch(server: &Server) -> Members {
         let (mut nodes, staleness) = (server.cluster.nodes().await, server.cluster.staleness());
         nodes.sort_by(|one, other| one.record.facts.name.cmp(&other.record.facts.name));
         if let Some(staleness) = &staleness {

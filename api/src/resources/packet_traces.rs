@@ -9,7 +9,7 @@ mod spec;
 use std::collections::BTreeMap;
 
 use axum::body::Body;
-use axum::http::{Response, StatusCode};
+use axum::http::Response;
 use guideway_model::plan::{Listener, ListenerService, Plan};
 use guideway_model::rbac::{Attributes, ResourceAttributes, authorize};
 use guideway_model::trace::{TraceFilter, TraceQuery};
@@ -19,14 +19,12 @@ use self::spec::{Cursors, Spec};
 use crate::context::Server;
 use crate::http::body::Payload;
 use crate::http::query::{Freshness, WriteParameters};
-use crate::http::response;
 use crate::http::status::Status;
 use crate::ports::TraceResponse;
 use crate::request::caller::Caller;
 use crate::request::target::Target;
-use crate::resources::reviews::{Received, complete, received};
+use crate::resources::create_only::Received;
 use crate::resources::types::packet_trace::{EventEntry, NodeEntry, NodeState, TraceSpec, TraceStatus};
-use crate::resources::types::{field_names, to_json};
 
 /// Handles `POST`.
 pub(crate) async fn create(
@@ -35,17 +33,13 @@ pub(crate) async fn create(
     parameters: &WriteParameters,
     payload: &Payload,
 ) -> Result<Response<Body>, Status> {
-    let Received {
-        mut body,
-        name,
-        mut warnings,
-    } = received(target, parameters, payload, &field_names::<TraceSpec>())?;
-    let spec = Spec::read(&name, &body["spec"]).map_err(|causes| Status::invalid(&target.resource, &name, causes))?;
+    let mut received = Received::read::<TraceSpec>(target, parameters, payload)?;
+    let spec = Spec::read(&received.name, &received.body["spec"]).map_err(|causes| received.invalid(causes))?;
     let state = server.state(Freshness::Local).await?;
     check_access(&state, &target.caller, spec.filter.namespace.as_deref())?;
     let query = |node: NodeId| TraceQuery {
         user: target.caller.account().to_owned(),
-        name: name.clone(),
+        name: received.name.clone(),
         filter: spec.filter.clone(),
         after: spec.cursors.get(&node).copied(),
         stop: spec.stop,
@@ -53,11 +47,10 @@ pub(crate) async fn create(
     let live = state.serving_nodes().filter(|(_, record)| record.live);
     let queries = live.map(|(node, _)| (node, query(node))).collect();
     let responses = server.cluster.trace(queries).await;
-    warnings.extend(filter_warning(server.cluster.plan().as_deref(), &spec.filter));
-    complete(&mut body, to_json(status(&state, responses, spec.cursors)));
-    let mut response = response::json(StatusCode::CREATED, &target.view.one(target, body));
-    response::warn(&mut response, &warnings);
-    Ok(response)
+    received
+        .warnings
+        .extend(filter_warning(server.cluster.plan().as_deref(), &spec.filter));
+    Ok(received.respond(status(&state, responses, spec.cursors)))
 }
 
 /// A trace shows what a watch of sessions shows, in more detail.

@@ -6,7 +6,7 @@ mod spec;
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::http::{Response, StatusCode};
+use axum::http::Response;
 use guideway_model::node::Protocol;
 use guideway_model::object::FieldValidation;
 use guideway_model::outcome::{Cause, CauseReason, Refusal};
@@ -20,14 +20,13 @@ use crate::catalog::{Resource, Source};
 use crate::context::Server;
 use crate::http::blocking::blocking;
 use crate::http::body::Payload;
-use crate::http::clock::now;
 use crate::http::errors::refused;
 use crate::http::query::{Freshness, WriteParameters};
-use crate::http::response;
 use crate::http::status::Status;
 use crate::request::target::Target;
+use crate::resources::create_only::{Received, wrong_type};
 use crate::resources::types::review::{RouteReviewSpec, RouteReviewStatus};
-use crate::resources::types::{ChoiceReason, ListenerRef, field_names, to_json};
+use crate::resources::types::{ChoiceReason, ListenerRef};
 use crate::rest::decode;
 use crate::rest::managed_fields::take_managed_fields;
 
@@ -43,13 +42,9 @@ pub(crate) async fn create(
     parameters: &WriteParameters,
     payload: &Payload,
 ) -> Result<Response<Body>, Status> {
-    let Received {
-        mut body,
-        name,
-        warnings,
-    } = received(target, parameters, payload, &field_names::<RouteReviewSpec>())?;
-    let invalid = |causes| Status::invalid(&target.resource, &name, causes);
-    let spec = Spec::read(&body).map_err(invalid)?;
+    let received = Received::read::<RouteReviewSpec>(target, parameters, payload)?;
+    let invalid = |causes| received.invalid(causes);
+    let spec = Spec::read(&received.body).map_err(invalid)?;
     let namespace = target.namespace.clone().unwrap_or_default();
     let object = spec.with_object.as_ref().map(|manifest| decode(manifest, &namespace));
     let object = object.transpose().map_err(invalid)?;
@@ -74,39 +69,7 @@ pub(crate) async fn create(
         Ok(status(&state, &review_for(&state, &plan, &request, &is_visible)))
     });
     let status = found.await?.map_err(|cause| invalid(vec![cause]))?;
-    complete(&mut body, to_json(status));
-    let mut response = response::json(StatusCode::CREATED, &target.view.one(target, body));
-    response::warn(&mut response, &warnings);
-    Ok(response)
-}
-
-/// The request body of a create-only kind.
-pub(crate) struct Received {
-    pub(crate) body: Value,
-    pub(crate) name: String,
-    pub(crate) warnings: Vec<String>,
-}
-
-/// Parses a create-only body whose `spec` has these fields.
-pub(crate) fn received(
-    target: &Target,
-    parameters: &WriteParameters,
-    payload: &Payload,
-    fields: &[String],
-) -> Result<Received, Status> {
-    let mut warnings = Vec::new();
-    let (body, _) = decode::received(target, parameters, payload, &mut warnings)?;
-    let unknown = spec::unknown_fields(&body, fields);
-    match parameters.fields {
-        FieldValidation::Strict if !unknown.is_empty() => return Err(decode::unknown_fields(target, &unknown)),
-        FieldValidation::Warn => warnings.extend(unknown.iter().map(|path| format!("unknown field {path:?}"))),
-        FieldValidation::Strict | FieldValidation::Ignore => {}
-    }
-    let name = decode::metadata_text(&body, "name").to_owned();
-    if !body["metadata"].is_object() {
-        return Err(Status::invalid(&target.resource, &name, vec![wrong_type("metadata")]));
-    }
-    Ok(Received { body, name, warnings })
+    Ok(received.respond(status))
 }
 
 fn request(spec: Spec, namespace: String, plan: &Plan) -> Result<ReviewRequest, Cause> {
@@ -155,14 +118,6 @@ fn names(service: &ListenerService) -> Vec<&ListenerName> {
     match service {
         ListenerService::Opaque(listener) => vec![&listener.name],
         ListenerService::Tls(port) => port.listeners.iter().map(|listener| &listener.name).collect(),
-    }
-}
-
-fn wrong_type(field: &str) -> Cause {
-    Cause {
-        field: field.to_owned(),
-        reason: CauseReason::FieldValueTypeInvalid,
-        message: "must be an object".to_owned(),
     }
 }
 
@@ -224,10 +179,4 @@ fn status(state: &State, found: &Review) -> RouteReviewStatus {
         row: found.row,
         resource_version: state.revision().to_string(),
     }
-}
-
-/// Turns the request body into the response by adding its status.
-pub(crate) fn complete(body: &mut Value, status: Value) {
-    body["metadata"]["creationTimestamp"] = Value::from(now().to_string());
-    body["status"] = status;
 }

@@ -10,8 +10,7 @@ mod plan;
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::http::{Response, StatusCode};
-use guideway_model::object::FieldValidation;
+use axum::http::Response;
 use guideway_model::outcome::{Cause, CauseReason};
 use guideway_model::{Command, Object, ObjectKey, Refusal, State};
 use serde_json::Value;
@@ -24,13 +23,12 @@ use crate::http::blocking::blocking;
 use crate::http::body::Payload;
 use crate::http::errors::refused;
 use crate::http::query::{Freshness, WriteParameters};
-use crate::http::response;
 use crate::http::status::Status;
 use crate::request::target::Target;
 use crate::resources::change_sets::commit::{Commit, Purpose};
-use crate::resources::reviews::{Received, complete, received};
+use crate::resources::create_only::Received;
+use crate::resources::types::from_json;
 use crate::resources::types::revision::{RollbackSpec, RollbackStatus};
-use crate::resources::types::{field_names, from_json, to_json};
 use crate::rest::patch::MAX_ATTEMPTS;
 
 /// Handles `POST`.
@@ -40,13 +38,8 @@ pub(crate) async fn create(
     parameters: &WriteParameters,
     payload: &Payload,
 ) -> Result<Response<Body>, Status> {
-    // Ignoring a misspelt field would restore the wrong revision.
-    let strict = WriteParameters {
-        fields: FieldValidation::Strict,
-        ..parameters.clone()
-    };
-    let Received { mut body, name, .. } = received(target, &strict, payload, &field_names::<RollbackSpec>())?;
-    let request = read(&body["spec"]).map_err(|cause| Status::invalid(&target.resource, &name, vec![cause]))?;
+    let mut received = Received::read_strictly::<RollbackSpec>(target, payload)?;
+    let request = read(&received.body["spec"]).map_err(|cause| received.invalid(vec![cause]))?;
     for _ in 0..MAX_ATTEMPTS {
         let state = server.state(Freshness::Linearizable).await?;
         if state.level() < State::HISTORY {
@@ -54,7 +47,7 @@ pub(crate) async fn create(
             return Err(refused(Refusal::LevelTooLow { needed, level }));
         }
         let planned = {
-            let (state, target, name) = (Arc::clone(&state), target.clone(), name.clone());
+            let (state, target, name) = (Arc::clone(&state), target.clone(), received.name.clone());
             let cluster = Arc::clone(&server.cluster);
             blocking(move || plan::plan(&state, (&target, name.as_str()), request, cluster.sealer()))
         };
@@ -65,14 +58,11 @@ pub(crate) async fn create(
             dry_run: parameters.dry_run,
             purpose: Purpose::Rollback((!keeps_later).then_some(status.to_revision)),
         };
-        let warnings = match execute(server, &state, target, steps, (&status, commit)).await {
+        received.warnings = match execute(server, &state, target, steps, (&status, commit)).await {
             Err(status) if status.is_conflict() || status.is_already_exists() => continue,
             result => result?,
         };
-        complete(&mut body, to_json(status));
-        let mut response = response::json(StatusCode::CREATED, &target.view.one(target, body));
-        response::warn(&mut response, &warnings);
-        return Ok(response);
+        return Ok(received.respond(status));
     }
     Err(Status::too_many_requests(format!(
         "some of the objects were modified concurrently {MAX_ATTEMPTS} times during the rollback; nothing was written, try again"

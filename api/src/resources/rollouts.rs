@@ -8,7 +8,7 @@ mod verdict;
 use std::collections::BTreeSet;
 
 use axum::body::Body;
-use axum::http::{Response, StatusCode};
+use axum::http::Response;
 use guideway_model::outcome::{Cause, CauseReason};
 use guideway_model::rbac::{Attributes, ResourceAttributes, authorize};
 use guideway_model::{Kind, ObjectKey, State, serving};
@@ -19,14 +19,12 @@ use crate::context::Server;
 use crate::http::body::Payload;
 use crate::http::names::node_name;
 use crate::http::query::{Freshness, WriteParameters};
-use crate::http::response;
 use crate::http::status::Status;
 use crate::ports::RolloutQuery;
 use crate::request::caller::Caller;
 use crate::request::target::Target;
-use crate::resources::reviews::{Received, complete, received};
+use crate::resources::create_only::Received;
 use crate::resources::types::rollout::{RolloutObject, RolloutPhase, RolloutSpec, RolloutStatus};
-use crate::resources::types::{field_names, to_json};
 
 /// Objects in one review; more get 422. Of a change that affects more, routes with new endpoints are verified first.
 const MAX_OBJECTS: usize = 2000;
@@ -86,18 +84,14 @@ pub(crate) async fn create(
     parameters: &WriteParameters,
     payload: &Payload,
 ) -> Result<Response<Body>, Status> {
-    let Received {
-        mut body,
-        name,
-        warnings,
-    } = received(target, parameters, payload, &field_names::<RolloutSpec>())?;
-    let (spec, keys) = read(&body["spec"]).map_err(|problem| {
+    let received = Received::read::<RolloutSpec>(target, parameters, payload)?;
+    let (spec, keys) = read(&received.body["spec"]).map_err(|problem| {
         let cause = Cause {
             field: "spec".to_owned(),
             reason: CauseReason::FieldValueInvalid,
             message: format!("{problem}; send status.rollout of a ChangeSet"),
         };
-        Status::invalid(&target.resource, &name, vec![cause])
+        received.invalid(vec![cause])
     })?;
     let state = server.state(Freshness::Local).await?;
     if let Some(key) = keys.iter().find(|key| !may_get(&state, &target.caller, key)) {
@@ -112,10 +106,7 @@ pub(crate) async fn create(
         let more = messages.split_off(MAX_MESSAGES).len();
         messages.push(format!("and {more} more"));
     }
-    complete(&mut body, to_json(RolloutStatus { phase, messages }));
-    let mut response = response::json(StatusCode::CREATED, &target.view.one(target, body));
-    response::warn(&mut response, &warnings);
-    Ok(response)
+    Ok(received.respond(RolloutStatus { phase, messages }))
 }
 
 fn read(spec: &Value) -> Result<(RolloutSpec, Vec<ObjectKey>), String> {

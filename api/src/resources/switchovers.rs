@@ -3,7 +3,6 @@
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
 use guideway_model::command::SwitchoverStep;
-use guideway_model::object::FieldValidation;
 use guideway_model::outcome::{Cause, CauseReason};
 use guideway_model::{Command, Kind, Object, ObjectKey, Outcome, Proposal, Refusal, State};
 
@@ -13,12 +12,11 @@ use crate::context::Server;
 use crate::http::body::Payload;
 use crate::http::errors::{not_committed, refused};
 use crate::http::query::{Freshness, WriteParameters};
-use crate::http::response;
 use crate::http::status::Status;
 use crate::request::target::Target;
-use crate::resources::reviews::{Received, complete, received};
+use crate::resources::create_only::Received;
 use crate::resources::types::switchover::{SwitchoverResult, SwitchoverSpec};
-use crate::resources::types::{field_names, from_json, to_json};
+use crate::resources::types::{from_json, to_json};
 
 /// The name is stored in the Backend's status.
 const MAX_NAME_BYTES: usize = 63;
@@ -30,37 +28,31 @@ pub(crate) async fn create(
     parameters: &WriteParameters,
     payload: &Payload,
 ) -> Result<Response<Body>, Status> {
-    // Ignoring a misspelt field would select the wrong writer.
-    let strict = WriteParameters {
-        fields: FieldValidation::Strict,
-        ..parameters.clone()
-    };
-    let Received { mut body, name, .. } = received(target, &strict, payload, &field_names::<SwitchoverSpec>())?;
-    let parsed = parse(&name, &from_json(&body["spec"]));
-    let (backend, step) = parsed.map_err(|cause| Status::invalid(&target.resource, &name, vec![cause]))?;
+    let received = Received::read_strictly::<SwitchoverSpec>(target, payload)?;
+    let parsed = parse(&received.name, &from_json(&received.body["spec"]));
+    let (backend, step) = parsed.map_err(|cause| received.invalid(vec![cause]))?;
     let command = Command::Switchover {
         backend: ObjectKey {
             kind: Kind::Backend,
             namespace: target.namespace.clone().unwrap_or_default(),
             name: backend.clone(),
         },
-        name: name.clone(),
+        name: received.name.clone(),
         step,
     };
     let object = if parameters.dry_run {
         target.caller.set_audited();
         let mut state = State::clone(&*server.state(Freshness::Linearizable).await?);
         let time = server.cluster.time();
-        object_of(target, &name, state.apply(Proposal { time, command }))?
+        object_of(target, &received.name, state.apply(Proposal { time, command }))?
     } else {
-        commit(server, target, (&name, &backend), command).await?
+        commit(server, target, (&received.name, &backend), command).await?
     };
     let writer = match object {
         Some(Object::Backend(backend)) => backend.status.writer.clone(),
         _ => None,
     };
-    complete(&mut body, to_json(SwitchoverResult { writer }));
-    Ok(response::json(StatusCode::CREATED, &target.view.one(target, body)))
+    Ok(received.respond(SwitchoverResult { writer }))
 }
 
 fn parse(name: &str, spec: &SwitchoverSpec) -> Result<(String, SwitchoverStep), Cause> {

@@ -23,9 +23,9 @@ use crate::rest::{decode, managed_fields};
 pub(crate) use self::merge_keys::{Field, Merging, fields_of};
 
 const JSON_PATCH: &str = "application/json-patch+json";
-const MERGE_PATCH: &str = "application/merge-patch+json";
+pub(crate) const MERGE_PATCH: &str = "application/merge-patch+json";
 const STRATEGIC_MERGE_PATCH: &str = "application/strategic-merge-patch+json";
-const APPLY_PATCH: &str = "application/apply-patch+yaml";
+pub(crate) const APPLY_PATCH: &str = "application/apply-patch+yaml";
 
 /// Maximum attempts before the client gets 429. Patches through one node are serialized, so conflicts come only from
 /// other nodes and from status updates.

@@ -223,6 +223,7 @@ impl Cluster for MemoryCluster {
                 record: Clone::clone(record),
                 role: Role::Leader,
                 figures: Some(NodeStats {
+                    host_problems_since: Vec::new(),
                     term: 1,
                     applied_index: applied.index,
                     sessions: 3,

@@ -39,6 +39,8 @@ const ROWS: &[Row] = &[
     row("exposurepolicies.guideway.dev", "caevo", "c"),
     row("customresourcedefinitions.apiextensions.k8s.io", "*", ""),
     row("events", "caevo", ""),
+    row("exposedservices.guideway.dev", "caevo", "cae"),
+    row("problems.guideway.dev", "caevo", ""),
     row("endpointslices.discovery.k8s.io", "caevo", "cae"),
     row("gatewayclasses.gateway.networking.k8s.io", "caevo", "c"),
     row("gateways.gateway.networking.k8s.io", "caevo", "cae"),

@@ -184,8 +184,7 @@ fn lro_bypass_and_vrf_are_reported_by_name() {
 
     let filter = FOREIGN_FILTER.replace("DEVICE", "eno1");
     run(&filter);
-    lab.site
-        .wait_for_status("box-3 has a host problem (ProgramBypassed)", true);
+    lab.site.wait_for_status("node box-3: ProgramBypassed", true);
     lab.site.wait_for_takeover(&[1, 2]);
 
     run("ip link add blue up type vrf table 10; ip link set eno1 master blue");

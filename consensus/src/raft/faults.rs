@@ -1,11 +1,11 @@
-//! The faults of a member's disk and clock. `guideway status`, `/readyz` and the metrics all take them from here.
+//! The faults of a member's disk, clock and peer port. `guideway status`, `/readyz` and the metrics all take them from here.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use guideway_model::{NodeId, State};
 
 use crate::raft::context::Context;
-use crate::raft::time;
+use crate::raft::{leader_contact, time};
 use crate::runtime::clock;
 
 /// A write that takes this long means a hung disk, and not a slow one.
@@ -64,6 +64,9 @@ pub(crate) fn own(context: &Context) -> Vec<HostFault> {
         );
         faults.push(fault("ClockSkew", "its clock is wrong", message));
     }
+    if context.timeouts.pings().is_own_port_blocked(Instant::now()) && !leader_contact::has_recent_contact(context) {
+        faults.push(peer_port_blocked(&context.config.facts.peer_address));
+    }
     let state = context.applied.current().state;
     if time::behind_state(context).is_some()
         && let Some(skew) = time::skew(context, state.time())
@@ -85,9 +88,28 @@ pub(crate) fn own(context: &Context) -> Vec<HostFault> {
     faults
 }
 
-/// The fault of a peer that this node cannot ask, because one of them takes the other's certificate for expired. Members renew theirs
-/// long before.
-pub(crate) fn of_peer(context: &Context, node: NodeId) -> Option<HostFault> {
+/// The fault of a member that runs, but cannot be reached at its peer address.
+fn peer_port_blocked(address: &str) -> HostFault {
+    HostFault {
+        reason: "PeerPortBlocked",
+        summary: "its peer port is blocked",
+        message: format!(
+            "it runs, but the other nodes cannot connect to {address}, so it gets no configuration; open that TCP port for them in its \
+             firewall"
+        ),
+    }
+}
+
+/// The fault of a peer that this node cannot ask: its port is blocked, or one of the two takes the other's certificate for expired.
+/// Members renew theirs long before.
+pub(crate) fn of_peer(context: &Context, node: NodeId, is_running: bool) -> Option<HostFault> {
+    let is_blocked = context.timeouts.pings().is_blocked(node, Instant::now())
+        || (is_running && !context.timeouts.peers().contains_key(&node));
+    if is_blocked && !context.timeouts.has_expired_certificate(node) {
+        return Some(peer_port_blocked(
+            &context.applied.current().state.node(node)?.facts.peer_address,
+        ));
+    }
     context.timeouts.has_expired_certificate(node).then(|| HostFault {
         reason: "ClockSkew",
         summary: "its clock is wrong",

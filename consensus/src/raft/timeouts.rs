@@ -19,6 +19,7 @@ use crate::config::latency::{Headroom, Latency, Window};
 use crate::raft::context::Context;
 use crate::raft::leader_contact;
 use crate::raft::messages::Pong;
+use crate::raft::pings::Pings;
 use crate::runtime::agreed_clock::after;
 use crate::runtime::metrics;
 use crate::runtime::raft_clock::ScaleRequest;
@@ -52,6 +53,7 @@ pub(crate) struct Timeouts {
     peers: Mutex<BTreeMap<NodeId, PeerLatency>>,
     /// The members whose last ping failed because a certificate has expired, by one of the two clocks.
     expired: Mutex<BTreeSet<NodeId>>,
+    pings: Mutex<Pings>,
     /// Added to request timeouts; zero unless Raft's timeouts are stretched.
     extra: watch::Sender<Duration>,
 }
@@ -105,6 +107,16 @@ impl Timeouts {
         self.expired().contains(&node)
     }
 
+    /// Notes a ping from a member.
+    pub(crate) fn pinged_by(&self, node: NodeId) {
+        let answers = self.peers().contains_key(&node);
+        self.pings().receive(node, answers, Instant::now());
+    }
+
+    pub(super) fn pings(&self) -> MutexGuard<'_, Pings> {
+        self.pings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn expired(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
         self.expired.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -132,6 +144,7 @@ impl Timeouts {
                 },
             );
         }
+        self.pings().set_answered(!peers.is_empty(), Instant::now());
     }
 }
 

@@ -217,6 +217,9 @@ impl Service for Handler {
     }
 
     async fn handle(&self, remote: &RemotePeer, call: Call, body: Bytes) -> Reply {
+        if let (Call::Ping, Caller::Member(member)) = (&call, &remote.caller) {
+            self.context.timeouts.pinged_by(guideway_model::NodeId(member.number));
+        }
         match call {
             Call::Ping => Reply::json(&Pong {
                 incarnation: self.context.config.incarnation,

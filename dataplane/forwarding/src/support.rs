@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 
 use guideway_plan::node::{BindAddress, Protocol};
 use guideway_plan::plan::{
-    AffinityKind, Algorithm, ClientSettings, EndpointPhase, Entry, Listener, ListenerService, Pool, Route, TlsHandling,
-    TlsListener, Upstream,
+    AffinityKind, Algorithm, ClientSettings, EndpointPhase, Entry, KernelRefusals, Listener, ListenerService, Pool,
+    Route, TlsHandling, TlsListener, Upstream,
 };
 use guideway_plan::resource::{ForwardingMode, PortRange};
 
@@ -130,8 +130,13 @@ pub(crate) fn obstacle_on(listener: &Listener, front @ (settings, tls): Front<'_
     let setting = (pool.balancing.per_datagram.then_some("per-datagram balancing"))
         .or_else(|| (is_tcp && pool.overflows()).then_some("standby.overflow"))
         .or_else(|| accept_setting(settings).filter(|_| is_tcp && !starts_in_proxy))
-        .or_else(|| client_setting(settings, is_tcp))
-        .or_else(|| endpoints(pool).find_map(|(_, upstream)| backend_setting(upstream, mode, is_tcp)));
+        .or_else(|| endpoints(pool).find_map(|(_, upstream)| endpoint_setting(upstream, mode, is_tcp)))
+        .map(str::to_owned)
+        .or_else(|| refused(settings.refusals, "ClientTrafficPolicy", mode, is_tcp))
+        .or_else(|| {
+            let mut refusals = endpoints(pool).map(|(_, upstream)| upstream.settings.refusals);
+            refusals.find_map(|refusals| refused(refusals, "BackendTrafficPolicy", mode, is_tcp))
+        });
     if let Some(setting) = setting {
         return Some(format!("{setting} needs the proxy; remove it"));
     }
@@ -171,63 +176,25 @@ fn accept_setting(settings: &ClientSettings) -> Option<&'static str> {
     ])
 }
 
-fn client_setting(settings: &ClientSettings, is_tcp: bool) -> Option<&'static str> {
-    let datagrams = &settings.guard.datagrams;
-    first_set([
-        (
-            is_tcp && settings.keepalive.is_some(),
-            "tcpKeepalive of the ClientTrafficPolicy",
-        ),
-        (
-            is_tcp && settings.user_timeout.is_some(),
-            "userTimeout of the ClientTrafficPolicy",
-        ),
-        (
-            !is_tcp && (datagrams.packets.is_some() || datagrams.bytes.is_some()),
-            "the datagram rate limit of the ClientTrafficPolicy",
-        ),
-        (
-            !is_tcp && datagrams.amplification.is_some(),
-            "udp.amplification of the ClientTrafficPolicy",
-        ),
-    ])
+/// The setting of a policy that its row in the table of fields rules out.
+fn refused(refusals: KernelRefusals, policy: &str, mode: ForwardingMode, is_tcp: bool) -> Option<String> {
+    let (always, with_direct_return) = match is_tcp {
+        true => (refusals.tcp, refusals.direct_return_tcp),
+        false => (refusals.udp, refusals.direct_return_udp),
+    };
+    match (always, with_direct_return) {
+        (Some(path), _) => Some(format!("{path} of the {policy}")),
+        (None, Some(path)) if mode == ForwardingMode::DirectReturn => Some(format!("with DirectReturn, {path}")),
+        (None, _) => None,
+    }
 }
 
-fn backend_setting(upstream: &Upstream, mode: ForwardingMode, is_tcp: bool) -> Option<&'static str> {
-    let settings = &upstream.settings;
-    let sees_no_replies = mode == ForwardingMode::DirectReturn;
+fn endpoint_setting(upstream: &Upstream, mode: ForwardingMode, is_tcp: bool) -> Option<&'static str> {
+    let has_passive_check = upstream.passive.as_ref().is_some_and(|passive| !passive.is_implicit);
     first_set([
         (upstream.tls.is_some(), "the BackendTLSPolicy"),
         (
-            !is_tcp && settings.proxy.is_some(),
-            "proxyProtocol of the BackendTrafficPolicy",
-        ),
-        (
-            is_tcp && settings.keepalive.is_some(),
-            "tcpKeepalive of the BackendTrafficPolicy",
-        ),
-        (
-            is_tcp && settings.user_timeout.is_some(),
-            "userTimeout of the BackendTrafficPolicy",
-        ),
-        (
-            is_tcp && settings.first_byte_timeout.is_some(),
-            "firstByteTimeout of the BackendTrafficPolicy",
-        ),
-        (
-            is_tcp && settings.write_stall_timeout.is_some(),
-            "writeStallTimeout of the BackendTrafficPolicy",
-        ),
-        (
-            is_tcp && sees_no_replies && settings.retry_timeout.is_some(),
-            "with DirectReturn, retryTimeout",
-        ),
-        (
-            !is_tcp && sees_no_replies && settings.udp.expected_replies.is_some(),
-            "with DirectReturn, udp.expectedReplies",
-        ),
-        (
-            !is_tcp && sees_no_replies && upstream.passive.as_ref().is_some_and(|passive| !passive.is_implicit),
+            !is_tcp && mode == ForwardingMode::DirectReturn && has_passive_check,
             "with DirectReturn, a passive health check of UDP",
         ),
     ])

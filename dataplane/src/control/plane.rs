@@ -2,7 +2,9 @@
 
 mod cluster_limits;
 mod external;
-pub mod handover;
+pub mod upgrade;
+#[doc(hidden)]
+pub use self::upgrade as handover;
 mod sessions;
 mod traffic;
 mod writer_leases;

@@ -14,12 +14,12 @@ use super::{Control, Group, group};
 use crate::core::plan_change::service;
 use crate::io::sockets::{self, tuning::Tuning};
 use crate::state::WorkerCommand;
-use crate::state::handover::{HandoverCommand, Inherited};
+use crate::state::upgrade::{Inherited, UpgradeCommand};
 
 /// One worker's listening sockets.
 type Listeners = BTreeMap<SocketKey, Vec<OwnedFd>>;
 
-/// The control thread's ends of the channels to an [`Import`](super::plane::handover::Import).
+/// The control thread's ends of the channels to an [`Import`](super::plane::upgrade::Import).
 #[derive(Debug)]
 pub(crate) struct Standby {
     /// Signalled once every worker runs the first plan.
@@ -80,7 +80,7 @@ impl Control {
                 let extend = || group::extend(*key, addresses, &self.shared.config, Tuning::of_listener(plan, *key));
                 listeners.entry(*key).or_insert_with(extend);
             }
-            worker.send(WorkerCommand::Handover(HandoverCommand::Adopt {
+            worker.send(WorkerCommand::Upgrade(UpgradeCommand::Adopt {
                 listeners,
                 inherited,
                 done: done.clone(),

@@ -7,7 +7,7 @@
 //! Below cluster level 9 pins have no versions, and an entry comes before the pin.
 
 mod deprecated;
-pub(crate) mod handover;
+pub(crate) mod upgrade;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

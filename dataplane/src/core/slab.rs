@@ -1,7 +1,7 @@
 //! A chunked slab. Chunks never move, so growth copies nothing. Inserts use the first chunk with a free slot, so later
 //! chunks drain after a burst, and a chunk that stays empty is unmapped.
 
-mod handover;
+mod upgrade;
 use std::time::Duration;
 
 use crate::core::time::Micros;

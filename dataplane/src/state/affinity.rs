@@ -12,7 +12,7 @@ use guideway_plan::flow::FlowKey;
 use guideway_plan::pin::Pins;
 use guideway_plan::plan::{AffinityKind, Choice, NoChoice, Pool};
 
-use crate::core::affinity::handover::AffinityEntry;
+use crate::core::affinity::upgrade::AffinityEntry;
 use crate::core::affinity::{Affinities, Lookup, Pools};
 use crate::core::idle_entries::NamespaceId;
 use crate::core::selection::Attempt;

@@ -5,7 +5,7 @@
 
 pub(crate) mod counts;
 pub(crate) mod directory;
-pub(crate) mod handover;
+pub(crate) mod migration;
 pub(crate) mod ports;
 pub(crate) mod replicas;
 
@@ -16,7 +16,7 @@ use guideway_maglev::Seed;
 
 use crate::state::flows::counts::Registry;
 use crate::state::flows::directory::Directory;
-use crate::state::flows::handover::HandoverQueue;
+use crate::state::flows::migration::MigrationQueue;
 use crate::state::flows::ports::Ports;
 
 /// Shared UDP state. Touched when a flow opens or closes, never per datagram.
@@ -31,7 +31,7 @@ pub(crate) struct Udp {
     pub(crate) registry: Registry,
     pub(crate) ports: Ports,
     /// One for each worker.
-    pub(crate) handover_queues: Vec<HandoverQueue>,
+    pub(crate) migration_queues: Vec<MigrationQueue>,
 }
 
 impl Udp {
@@ -42,7 +42,7 @@ impl Udp {
             directory: Directory::default(),
             registry: Registry::default(),
             ports: Ports::of_this_machine(),
-            handover_queues: (0..threads).map(|_| HandoverQueue::new()).collect(),
+            migration_queues: (0..threads).map(|_| MigrationQueue::new()).collect(),
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The listening sockets of one worker.
 
 mod balance;
-mod handover;
 mod multishot;
+mod upgrade;
 
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;

@@ -1,8 +1,8 @@
 //! Per-session statistics, and the worker's metrics and access-log lines for TCP.
 
-mod handover;
 mod performance;
 mod trace;
+mod upgrade;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

@@ -1,7 +1,7 @@
 //! Opens and closes UDP flows.
 
-mod handover;
 mod per_datagram;
+mod upgrade;
 
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
@@ -29,7 +29,7 @@ use crate::io::uring::reactor::Reactor;
 use crate::io::{sockets, udp_socket};
 use crate::listener::{Selection, avoided};
 use crate::state::flows::directory::Owner;
-use crate::state::flows::handover::Handed;
+use crate::state::flows::migration::Handed;
 use crate::state::flows::ports::Lease;
 use crate::state::{Admission, Shared};
 use crate::telemetry::EndpointCounters;
@@ -81,12 +81,12 @@ impl Flows {
     pub(super) fn find_or_open(&mut self, ring: &mut Option<Reactor>, arrival: &mut Arrival) -> Option<Key> {
         let hash = arrival.id.hash(self.state.shared.udp.seed);
         let Some(key) = self.state.records.find(arrival.id, hash) else {
-            return self.open_or_hand_over(ring, arrival, hash, None);
+            return self.open_or_migrate(ring, arrival, hash, None);
         };
         let record = self.state.records.get(key)?;
         let current = record.listener == arrival.listener && self.state.is_current(record);
         if !current && !self.refresh(ring, key, arrival.listener) {
-            return self.open_or_hand_over(ring, arrival, hash, None);
+            return self.open_or_migrate(ring, arrival, hash, None);
         }
         self.continue_flow(ring, arrival, key)
     }
@@ -116,7 +116,7 @@ impl Flows {
 
     /// Opens the flow that `arrival.quic` describes.
     pub(super) fn open_quic(&mut self, ring: &mut Option<Reactor>, arrival: &mut Arrival) -> Option<Key> {
-        self.open_or_hand_over(ring, arrival, arrival.id.hash(self.state.shared.udp.seed), None)
+        self.open_or_migrate(ring, arrival, arrival.id.hash(self.state.shared.udp.seed), None)
     }
 
     /// Counts admitted datagrams for their flow.
@@ -156,7 +156,7 @@ impl Flows {
     }
 
     /// Opens a flow that this worker does not know, unless another worker owns it.
-    fn open_or_hand_over(
+    fn open_or_migrate(
         &mut self,
         ring: &mut Option<Reactor>,
         arrival: &mut Arrival,
@@ -239,7 +239,7 @@ impl Flows {
             bytes: received[arrival.range.clone()].into(),
             segment: arrival.segment,
         });
-        let queue = self.state.shared.udp.handover_queues.get(worker_index);
+        let queue = self.state.shared.udp.migration_queues.get(worker_index);
         if let (Some(handed), Some(queue)) = (handed, queue)
             && queue.push(NamespaceId::of(listener_state.base.counters.names.namespace()), handed)
         {
@@ -510,7 +510,7 @@ impl Flows {
             hash: choice_hash,
             first,
         });
-        self.open_or_hand_over(ring, arrival, hash, chosen)
+        self.open_or_migrate(ring, arrival, hash, chosen)
     }
 
     /// Continues a flow whose reselection has found the same endpoint.

@@ -4,12 +4,12 @@
 //! sockets; it never touches a disk, a log or netlink. The lease thread (`leases.rs`) makes the kernel's addresses match what the
 //! first one wants. They share one mailbox that holds only the latest value of everything, so nothing queues.
 
-pub(crate) mod handover;
 mod heartbeats;
 mod leases;
 mod link;
 mod routed;
 mod unicast;
+pub(crate) mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -24,7 +24,7 @@ use guideway_plan::floating::{AddressProblem, AddressReport, Assignment, MoveRea
 use guideway_plan::{Incarnation, NodeId};
 use rustix::event::{EventfdFlags, eventfd};
 
-use self::handover::Handover;
+use self::upgrade::Handover;
 use crate::core::{HookCall, HookTiming, Membership};
 use crate::host::Host;
 use crate::metrics::Metrics;

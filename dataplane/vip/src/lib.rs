@@ -34,7 +34,7 @@ mod reachability;
 mod senders;
 pub mod wire;
 
-pub use announcer::handover::{HANDOVER_FORMAT, Handover, HandoverState};
+pub use announcer::upgrade::{HANDOVER_FORMAT, Handover, HandoverState};
 pub use announcer::{Announcer, Config, HookSettings, Listening, Peers, Settings, View};
 pub use reachability::{Groups, Pinger, Reachability};
 pub use senders::{Sender, SenderCapture};

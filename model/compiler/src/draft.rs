@@ -246,7 +246,10 @@ impl DraftBuilder<'_> {
         let Some(policy) = client_traffic::policy_of(self.state, owner, &listener.name) else {
             return Arc::clone(&self.unset);
         };
-        let settings = policy.spec.settings_with(self.filter(policy));
+        let settings = ClientSettings {
+            refusals: guideway_resources::fields::client_refusals(&policy.spec),
+            ..policy.spec.settings_with(self.filter(policy))
+        };
         if settings == *self.unset {
             Arc::clone(&self.unset)
         } else {

@@ -227,7 +227,10 @@ fn share(
     };
     let (found, origin) = endpoints(state, route, &referent);
     let found = found.drained(state, route.kind == Kind::UdpRoute);
-    let settings = backend_traffic::settings(state, route, &referent);
+    let mut settings = backend_traffic::settings(state, route, &referent);
+    if let Some(policy) = backend_traffic::policy_of(state, route, &referent) {
+        settings.refusals = guideway_resources::fields::backend_refusals(&policy.spec);
+    }
     let (exclusion, health) = checks(state, route, &referent, settings.proxy.map(|proxy| proxy.version)).unzip();
     let (exclusion, health) = (exclusion.flatten(), health.as_deref());
     let mut share = Share {

@@ -151,6 +151,9 @@ pub struct NodeStats {
     /// Faults of its host, each as a reason and a message with the remedy.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub host_problems: Vec<(String, String)>,
+    /// When each of them began, by reason.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub host_problems_since: Vec<(String, guideway_resources::meta::UnixMillis)>,
 }
 
 #[doc(hidden)]

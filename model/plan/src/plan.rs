@@ -26,8 +26,9 @@ pub use self::pool::{AffinityGroup, Balancing, EndpointPhase, Entry, Pool, PoolI
 pub use self::tls::{BackendTls, HostPattern, Roots, Specificity, TlsHandling, TlsListener, TlsPort, Unmatched};
 pub use guideway_resources::settings::{
     AcceptLimit, Affinity, AffinityKind, Algorithm, Amplification, BackendSettings, Certificate, ClientPrefix,
-    ClientSettings, ClientTrust, ClusterGuard, DatagramBounds, GuardSettings, Keepalive, LimitScope, ProxyIn, ProxyOut,
-    ProxyVersion, QuicSettings, Rate, Refusal, Replication, SourceFilter, TlsParameters, UdpSettings,
+    ClientSettings, ClientTrust, ClusterGuard, DatagramBounds, GuardSettings, Keepalive, KernelRefusals, LimitScope,
+    ProxyIn, ProxyOut, ProxyVersion, QuicSettings, Rate, Refusal, Replication, SourceFilter, TlsParameters,
+    UdpSettings,
 };
 
 /// The data plane's complete, immutable configuration. Unchanged tables and listeners are shared with the previous

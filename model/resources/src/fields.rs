@@ -1,29 +1,56 @@
-//! What each field of each stored kind does: it takes effect, or setting it gives a warning at apply.
+//! The table of fields: for each field of each stored kind, whether it takes effect or warns, and the cluster level that it needs. A
+//! setting of a Backend or traffic policy also has its forwarding modes and its default.
 //!
-//! A test checks the table against the schemas, so that a new field cannot be forgotten. `docs/reference/fields.md` is generated
-//! from the table.
+//! The warnings at apply, the level of a write, the kernel's refusals, `docs/reference/fields.md` and the dashboard's forms are derived
+//! from it. Tests check it against the schemas of this code and of every release, so that a new field cannot be forgotten.
 
 mod gateway_api;
 mod guideway;
 mod kubernetes;
+mod level;
+mod modes;
 mod page;
+mod settings;
 
 use serde_json::Value;
 
+use self::modes::{Modes, Transport};
 use crate::kind::Kind;
 use crate::object::Object;
 
+#[doc(hidden)]
+pub use self::level::level_of;
+#[doc(hidden)]
+pub use self::modes::{backend_refusals, client_refusals};
 pub use self::page::page;
+#[doc(hidden)]
+pub use self::page::{form_settings, values_of};
+
+/// The default of a setting that must be given.
+const REQUIRED: &str = "required";
 
 /// Sibling fields with the same effect.
+#[derive(Clone, Copy)]
 struct Row {
     /// Path of the parent object, with `[]` after lists; empty at the top level.
     parent: &'static str,
-    /// Their names, separated by spaces. Only a row that warns may name a field that has fields of its own.
+    /// Their names or paths, separated by spaces.
     names: &'static str,
     effect: Effect,
+    /// The cluster level whose binaries first store the fields; 0 for that of their parent or kind.
+    level: u32,
+    /// Values that need a higher level.
+    values: &'static [(&'static str, u32)],
+    /// Other cases that need a higher level.
+    raises: &'static [Raise],
+    /// The forwarding modes and the default.
+    setting: Option<(Modes, &'static str)>,
 }
 
+/// A field needs this level if the function holds.
+struct Raise(fn(&Found<'_>) -> bool, u32);
+
+#[derive(Clone, Copy)]
 enum Effect {
     /// The fields take effect as documented, with an optional note.
     Applies(&'static str),
@@ -46,15 +73,19 @@ struct Found<'a> {
 type Group = (&'static str, &'static [Row]);
 
 const fn applies(parent: &'static str, names: &'static str) -> Row {
-    noted(parent, names, "")
-}
-
-const fn noted(parent: &'static str, names: &'static str, note: &'static str) -> Row {
     Row {
         parent,
         names,
-        effect: Effect::Applies(note),
+        effect: Effect::Applies(""),
+        level: 0,
+        values: &[],
+        raises: &[],
+        setting: None,
     }
+}
+
+const fn noted(parent: &'static str, names: &'static str, note: &'static str) -> Row {
+    applies(parent, names).noted(note)
 }
 
 const fn ignored(parent: &'static str, names: &'static str, message: &'static str) -> Row {
@@ -62,10 +93,37 @@ const fn ignored(parent: &'static str, names: &'static str, message: &'static st
 }
 
 const fn warns(parent: &'static str, names: &'static str, when: fn(&Found<'_>) -> bool, message: &'static str) -> Row {
+    applies(parent, names).warns(when, message)
+}
+
+const fn setting(path: &'static str, level: u32, modes: Modes, default: &'static str) -> Row {
     Row {
-        parent,
-        names,
-        effect: Effect::Warns { when, message },
+        setting: Some((modes, default)),
+        ..applies("", path).since(level)
+    }
+}
+
+impl Row {
+    const fn noted(self, note: &'static str) -> Row {
+        let effect = Effect::Applies(note);
+        Row { effect, ..self }
+    }
+
+    const fn warns(self, when: fn(&Found<'_>) -> bool, message: &'static str) -> Row {
+        let effect = Effect::Warns { when, message };
+        Row { effect, ..self }
+    }
+
+    const fn since(self, level: u32) -> Row {
+        Row { level, ..self }
+    }
+
+    const fn values(self, values: &'static [(&'static str, u32)]) -> Row {
+        Row { values, ..self }
+    }
+
+    const fn raised(self, raises: &'static [Raise]) -> Row {
+        Row { raises, ..self }
     }
 }
 
@@ -108,17 +166,17 @@ fn groups(kind: Kind) -> &'static [Group] {
             ("spec", gateway_api::BACKEND_TLS_POLICY),
         ],
         Kind::Backend => &[
-            ("spec", guideway::BACKEND),
-            ("spec.healthCheck", guideway::HEALTH_CHECK),
+            ("spec", settings::BACKEND),
+            ("spec.healthCheck", settings::HEALTH_CHECK),
         ],
         Kind::ClientTrafficPolicy => &[
             ("spec", gateway_api::TARGETS),
-            ("spec", guideway::CLIENT_TRAFFIC_POLICY),
+            ("spec", settings::CLIENT_TRAFFIC_POLICY),
         ],
         Kind::BackendTrafficPolicy => &[
             ("spec", gateway_api::TARGETS),
-            ("spec", guideway::BACKEND_TRAFFIC_POLICY),
-            ("spec.healthCheck", guideway::HEALTH_CHECK),
+            ("spec", settings::BACKEND_TRAFFIC_POLICY),
+            ("spec.healthCheck", settings::HEALTH_CHECK),
         ],
         Kind::AcmeIssuer => &[("spec", guideway::ACME_ISSUER)],
         Kind::AcmeCertificate => &[("spec", guideway::ACME_CERTIFICATE)],
@@ -135,14 +193,12 @@ fn groups(kind: Kind) -> &'static [Group] {
 
 const METADATA: &[Group] = &[("metadata", kubernetes::METADATA)];
 
-/// Each field that the groups name: the path of its parent, its name, and its effect.
-fn entries(groups: &'static [Group]) -> impl Iterator<Item = (String, &'static str, &'static Effect)> {
+/// The path and the row of each field that the groups name.
+fn entries(groups: &'static [Group]) -> impl Iterator<Item = (String, &'static Row)> {
     groups.iter().flat_map(|(prefix, rows)| {
         rows.iter().flat_map(move |row| {
             let parent = join(prefix, row.parent);
-            row.names
-                .split(' ')
-                .map(move |name| (parent.clone(), name, &row.effect))
+            row.names.split(' ').map(move |name| (join(&parent, name), row))
         })
     })
 }
@@ -156,25 +212,26 @@ fn join(parent: &str, name: &str) -> String {
 pub(crate) fn warnings(object: &Object) -> Vec<String> {
     let json = object.encode(object.kind().info().version);
     let all = entries(METADATA).chain(entries(groups(object.kind())));
-    all.filter_map(|(path, name, effect)| {
-        let Effect::Warns { when, message } = effect else {
+    all.filter_map(|(path, row)| {
+        let Effect::Warns { when, message } = row.effect else {
             return None;
         };
-        let is_set = |parent: &Value| {
-            parent.get(name).is_some_and(|value| {
-                when(&Found {
-                    object: &json,
-                    parent,
-                    value,
-                })
-            })
-        };
-        select(&json, &path)
-            .into_iter()
-            .any(is_set)
-            .then(|| format!("{}: {message}", join(&path, name)))
+        find(&json, &path)
+            .iter()
+            .any(when)
+            .then(|| format!("{path}: {message}"))
     })
     .collect()
+}
+
+/// Each place at which an object sets a field.
+fn find<'a>(object: &'a Value, path: &str) -> Vec<Found<'a>> {
+    let (parent, name) = path.rsplit_once('.').unwrap_or(("", path));
+    let found = |parent: &'a Value| {
+        let value = parent.get(name)?;
+        Some(Found { object, parent, value })
+    };
+    select(object, parent).into_iter().filter_map(found).collect()
 }
 
 /// The values at a path.

@@ -10,18 +10,11 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::kind::Kind;
+use crate::kind::{Kind, with_kinds};
 use crate::meta::rules::NameRule;
 use crate::meta::{self, ObjectMeta};
 use crate::resource::rules::{IMMUTABLE, Rules};
-use crate::resource::{AcmeCertificate, AcmeIssuer};
-use crate::resource::{
-    AnyPolicy, AnyRoute, ApiToken, Backend, BackendTlsPolicy, BackendTrafficPolicy, Ban, ClientTrafficPolicy,
-    ClusterRole, ClusterRoleBinding, ConfigMap, Drain, EndpointSlice, Endpoints, ExposurePolicy, FloatingAddress,
-    Gateway, GatewayClass, IpAddressPool, KubernetesSource, ListenerSet, Namespace, OidcProvider, PolicyStatus,
-    Rebalance, ReferenceGrant, ResourceQuota, Role, RoleBinding, RouteStatus, Secret, Service, TcpRoute, TlsRoute,
-    UdpRoute,
-};
+use crate::resource::{self, AnyPolicy, AnyRoute, PolicyStatus, RouteStatus};
 use crate::validation::{Cause, FieldErrors};
 
 pub(crate) use self::variants::{for_each_pair, for_each_type, for_each_variant};
@@ -37,85 +30,36 @@ pub struct ObjectKey {
     pub name: String,
 }
 
-/// One object. The variants are shared, so that a state and its clones hold each object once.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(tag = "kind")]
-pub enum Object {
-    /// core/v1
-    Namespace(Arc<Namespace>),
-    /// core/v1
-    Service(Arc<Service>),
-    /// core/v1
-    Secret(Arc<Secret>),
-    /// core/v1
-    ConfigMap(Arc<ConfigMap>),
-    /// discovery.k8s.io/v1
-    EndpointSlice(Arc<EndpointSlice>),
-    /// gateway.networking.k8s.io/v1
-    GatewayClass(Arc<GatewayClass>),
-    /// gateway.networking.k8s.io/v1
-    Gateway(Arc<Gateway>),
-    /// gateway.networking.k8s.io/v1
-    ListenerSet(Arc<ListenerSet>),
-    /// gateway.networking.k8s.io/v1
-    #[serde(rename = "TCPRoute")]
-    TcpRoute(Arc<TcpRoute>),
-    /// gateway.networking.k8s.io/v1
-    #[serde(rename = "UDPRoute")]
-    UdpRoute(Arc<UdpRoute>),
-    /// gateway.networking.k8s.io/v1
-    #[serde(rename = "TLSRoute")]
-    TlsRoute(Arc<TlsRoute>),
-    /// gateway.networking.k8s.io/v1
-    ReferenceGrant(Arc<ReferenceGrant>),
-    /// gateway.networking.k8s.io/v1
-    #[serde(rename = "BackendTLSPolicy")]
-    BackendTlsPolicy(Arc<BackendTlsPolicy>),
-    /// guideway.dev/v1alpha1
-    Backend(Arc<Backend>),
-    /// guideway.dev/v1alpha1
-    ClientTrafficPolicy(Arc<ClientTrafficPolicy>),
-    /// guideway.dev/v1alpha1
-    BackendTrafficPolicy(Arc<BackendTrafficPolicy>),
-    /// guideway.dev/v1alpha1
-    Drain(Arc<Drain>),
-    /// rbac.authorization.k8s.io/v1
-    Role(Arc<Role>),
-    /// rbac.authorization.k8s.io/v1
-    ClusterRole(Arc<ClusterRole>),
-    /// rbac.authorization.k8s.io/v1
-    RoleBinding(Arc<RoleBinding>),
-    /// rbac.authorization.k8s.io/v1
-    ClusterRoleBinding(Arc<ClusterRoleBinding>),
-    /// guideway.dev/v1alpha1
-    ApiToken(Arc<ApiToken>),
-    /// guideway.dev/v1alpha1
-    #[serde(rename = "IPAddressPool")]
-    IpAddressPool(Arc<IpAddressPool>),
-    /// guideway.dev/v1alpha1
-    FloatingAddress(Arc<FloatingAddress>),
-    /// guideway.dev/v1alpha1
-    KubernetesSource(Arc<KubernetesSource>),
-    /// core/v1
-    Endpoints(Arc<Endpoints>),
-    /// core/v1
-    ResourceQuota(Arc<ResourceQuota>),
-    /// guideway.dev/v1alpha1
-    ExposurePolicy(Arc<ExposurePolicy>),
-    /// guideway.dev/v1alpha1
-    Ban(Arc<Ban>),
-    /// guideway.dev/v1alpha1
-    Rebalance(Arc<Rebalance>),
-    /// guideway.dev/v1alpha1
-    #[serde(rename = "OIDCProvider")]
-    OidcProvider(Arc<OidcProvider>),
-    /// guideway.dev/v1alpha1
-    #[serde(rename = "ACMEIssuer")]
-    AcmeIssuer(Arc<AcmeIssuer>),
-    /// guideway.dev/v1alpha1
-    #[serde(rename = "ACMECertificate")]
-    AcmeCertificate(Arc<AcmeCertificate>),
+macro_rules! define_object {
+    ($($kind:ident($name:literal, $($columns:tt)*))*) => {
+        /// One object. The variants are shared, so that a state and its clones hold each object once.
+        #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+        #[serde(tag = "kind")]
+        pub enum Object {
+            $(
+                #[doc = concat!("`", $name, "`")]
+                #[serde(rename = $name)]
+                $kind(Arc<resource::$kind>),
+            )*
+        }
+
+        impl Object {
+            /// The stored kind.
+            pub fn kind(&self) -> Kind {
+                match self {
+                    $(Object::$kind(_) => Kind::$kind,)*
+                }
+            }
+        }
+
+        $(impl From<Arc<resource::$kind>> for Object {
+            fn from(object: Arc<resource::$kind>) -> Self {
+                Object::$kind(object)
+            }
+        })*
+    };
 }
+with_kinds!([define_object]);
 
 /// How to handle unknown and duplicate fields (Kubernetes `fieldValidation`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -139,45 +83,6 @@ pub struct Decoded {
 }
 
 impl Object {
-    /// The stored kind.
-    pub fn kind(&self) -> Kind {
-        match self {
-            Object::Namespace(_) => Kind::Namespace,
-            Object::Service(_) => Kind::Service,
-            Object::Secret(_) => Kind::Secret,
-            Object::ConfigMap(_) => Kind::ConfigMap,
-            Object::EndpointSlice(_) => Kind::EndpointSlice,
-            Object::GatewayClass(_) => Kind::GatewayClass,
-            Object::Gateway(_) => Kind::Gateway,
-            Object::ListenerSet(_) => Kind::ListenerSet,
-            Object::TcpRoute(_) => Kind::TcpRoute,
-            Object::UdpRoute(_) => Kind::UdpRoute,
-            Object::TlsRoute(_) => Kind::TlsRoute,
-            Object::ReferenceGrant(_) => Kind::ReferenceGrant,
-            Object::BackendTlsPolicy(_) => Kind::BackendTlsPolicy,
-            Object::Backend(_) => Kind::Backend,
-            Object::ClientTrafficPolicy(_) => Kind::ClientTrafficPolicy,
-            Object::BackendTrafficPolicy(_) => Kind::BackendTrafficPolicy,
-            Object::Drain(_) => Kind::Drain,
-            Object::Role(_) => Kind::Role,
-            Object::ClusterRole(_) => Kind::ClusterRole,
-            Object::RoleBinding(_) => Kind::RoleBinding,
-            Object::ClusterRoleBinding(_) => Kind::ClusterRoleBinding,
-            Object::ApiToken(_) => Kind::ApiToken,
-            Object::OidcProvider(_) => Kind::OidcProvider,
-            Object::IpAddressPool(_) => Kind::IpAddressPool,
-            Object::FloatingAddress(_) => Kind::FloatingAddress,
-            Object::KubernetesSource(_) => Kind::KubernetesSource,
-            Object::Endpoints(_) => Kind::Endpoints,
-            Object::ResourceQuota(_) => Kind::ResourceQuota,
-            Object::ExposurePolicy(_) => Kind::ExposurePolicy,
-            Object::AcmeIssuer(_) => Kind::AcmeIssuer,
-            Object::AcmeCertificate(_) => Kind::AcmeCertificate,
-            Object::Ban(_) => Kind::Ban,
-            Object::Rebalance(_) => Kind::Rebalance,
-        }
-    }
-
     /// `metadata`.
     pub fn meta(&self) -> &ObjectMeta {
         for_each_variant!(self, inner => &inner.metadata)

@@ -62,6 +62,21 @@ pub struct ClientSettings {
     pub guard: GuardSettings,
     /// The limits at which the listener stops accepting.
     pub accept_limits: Vec<AcceptLimit>,
+    /// The policy's settings that the kernel does not implement.
+    pub refusals: KernelRefusals,
+}
+
+/// For each case, the path of a policy's first setting that rules out kernel forwarding. The compiler takes them from the table of fields.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct KernelRefusals {
+    /// For TCP in any mode.
+    pub tcp: Option<&'static str>,
+    /// For UDP in any mode.
+    pub udp: Option<&'static str>,
+    /// For TCP with DirectReturn.
+    pub direct_return_tcp: Option<&'static str>,
+    /// For UDP with DirectReturn.
+    pub direct_return_udp: Option<&'static str>,
 }
 
 /// An endpoint's BackendTrafficPolicy settings. `None` falls back to the listener, then to the node's configuration.
@@ -101,6 +116,8 @@ pub struct BackendSettings {
     pub preserves_client_address: bool,
     /// UDP flows.
     pub udp: UdpSettings,
+    /// The policy's settings that the kernel does not implement.
+    pub refusals: KernelRefusals,
 }
 
 impl BackendSettings {

@@ -71,7 +71,7 @@ pub struct ObjectChange {
     /// The object before the change, without its status. A Secret stays encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<Object>,
-    /// The floating addresses of a deleted Gateway. The allocator prefers them when it is created again.
+    /// The floating addresses of a Gateway that was deleted, or whose `spec.addresses` changed. The allocator prefers them when that is undone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<IpAddr>,
 }

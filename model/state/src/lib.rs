@@ -27,6 +27,7 @@ pub mod inventory;
 pub mod naming;
 pub mod outcome;
 pub mod plan;
+pub mod problems;
 pub mod rbac;
 pub mod review;
 pub mod serving;

@@ -16,6 +16,7 @@ pub use self::affected::routes_using;
 pub use self::firewall::{is_forwarded_from_start, may_be_forwarded, unfiltered_routes};
 pub use self::frontends::removed_frontends;
 pub use self::losses::ChangeEffect;
+pub(crate) use self::overview::{Located, located};
 pub use self::overview::{Problems, object_problems, problems};
 pub use self::route::{connect_targets, diagnosed_causes, pending_step, route_name, route_problems, subjects};
 

@@ -18,9 +18,18 @@ use crate::index::target_key;
 use crate::policy::{as_ancestor, conflicted, rival, status, winner};
 use crate::view::StateView;
 
+/// The policy for sessions from a route's first rule to `referent`.
+pub fn policy_of<'a>(
+    state: &'a dyn StateView,
+    route: &AnyRoute<'_>,
+    referent: &Referent<'_>,
+) -> Option<&'a BackendTrafficPolicy> {
+    of_route(state, route).or_else(|| of_referent(state, referent))
+}
+
 /// The effective settings for sessions from a route's first rule to `referent`.
 pub fn settings(state: &dyn StateView, route: &AnyRoute<'_>, referent: &Referent<'_>) -> BackendSettings {
-    let policy = of_route(state, route).or_else(|| of_referent(state, referent));
+    let policy = policy_of(state, route, referent);
     let mut settings = policy.map(|policy| policy.spec.settings()).unwrap_or_default();
     if policy.is_none_or(|policy| policy.spec.forwarding == BackendForwarding::default()) {
         settings.forwarding = default_mode::of_route(state, &Name::of(route.metadata).key(route.kind));

@@ -103,7 +103,7 @@ pub(crate) fn explain(state: &dyn StateView, finding: &Finding) -> String {
 }
 
 /// [`diagnosis::advice`] in the wording of the cluster's level.
-pub(crate) fn advice(state: &dyn StateView, cause: Cause) -> &'static str {
+pub fn advice(state: &dyn StateView, cause: Cause) -> &'static str {
     if is_level_6(state) {
         diagnosis_level_6::advice(cause)
     } else if cause == Cause::ConnectRefused && state.level() >= level::REPORTS {

@@ -52,6 +52,7 @@ fn client_policy_fields_reach_data_plane() {
         panic!("a ClientTrafficPolicy")
     };
     let expected = ClientSettings {
+        refusals: ClientSettings::default().refusals,
         handshake_timeout: Some(Duration::from_secs(2)),
         tcp_idle_timeout: Some(Duration::from_secs(5400)),
         max_connection_duration: Some(Duration::from_secs(86_400)),
@@ -167,6 +168,7 @@ fn backend_policy_fields_reach_data_plane() {
         panic!("a BackendTrafficPolicy")
     };
     let expected = BackendSettings {
+        refusals: BackendSettings::default().refusals,
         retry_timeout: None,
         connect_timeout: Some(Duration::from_millis(500)),
         first_byte_timeout: Some(Duration::from_secs(5)),

@@ -8,7 +8,6 @@ use guideway_client::addresses::{GROUP, correct_holders, failures, list};
 use guideway_client::nodes::nodes;
 use guideway_client::{self as client, Access, Client, RequestError};
 use guideway_model::State;
-use guideway_model::meta::Condition;
 use guideway_model::resource::{AddressUserKind, FloatingAddress, MoveReport};
 use guideway_system::text::{columns, terminal};
 use hyper::StatusCode;
@@ -79,7 +78,18 @@ pub(crate) async fn execute(access: Access, task: Task) -> Result<String, Addres
 }
 
 /// One row for each address, then their problems.
-pub(crate) fn table(addresses: &[FloatingAddress]) -> String {
+fn table(addresses: &[FloatingAddress]) -> String {
+    let problems = addresses.iter().flat_map(|address| {
+        failures(address).map(|one| {
+            let condition = format!("{}=False ({})", one.condition_type, one.reason);
+            [address.metadata.name.clone(), condition, one.message.clone()]
+        })
+    });
+    rows(addresses) + &super::problems::grouped(problems)
+}
+
+/// One row for each address, then the errors of their hooks.
+pub(crate) fn rows(addresses: &[FloatingAddress]) -> String {
     let mut rows = vec![["ADDRESS", "POOL", "USER", "OWNER", "LAST MOVE", "REASON"].map(str::to_owned)];
     let mut problems = Vec::new();
     for address in addresses {
@@ -99,19 +109,6 @@ pub(crate) fn table(addresses: &[FloatingAddress]) -> String {
             last.map(|last| last.reason.to_string()).unwrap_or_default(),
         ];
         rows.push(cells.map(|cell| if cell.is_empty() { "-".to_owned() } else { cell }));
-        for Condition {
-            condition_type,
-            reason,
-            message,
-            ..
-        } in failures(address)
-        {
-            problems.push([
-                name.clone(),
-                format!("{condition_type}=False ({reason})"),
-                message.clone(),
-            ]);
-        }
         let failing = status.hook.as_ref().filter(|hook| hook.failures > 0);
         if let Some((hook, error)) = failing.and_then(|hook| Some((&hook.name, hook.last_error.clone()?))) {
             problems.push([name.clone(), format!("hook {hook}"), error]);

@@ -16,13 +16,13 @@ use super::configuration::Scope;
 use super::exit::Failure;
 use super::output::print;
 use super::rollout::{self, RolloutArgs};
-use super::{expose, manifest, pool};
+use super::{manifest, pool};
 
 /// Matches the API's request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The field manager for server-side apply.
-pub(super) const MANAGER: &str = "guideway";
+pub(super) const MANAGER: &str = guideway_expose::APPLY_MANAGER;
 
 /// File extensions that are read from a directory.
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
@@ -205,7 +205,7 @@ async fn send(client: &Client, manifests: &[Manifest], options: Options<'_>) -> 
         if options.dry_run { "&dryRun=All" } else { "" },
     );
     // An exported file overrides the commands that created its objects.
-    let response = change_set::post(client, &path, set, &[expose::MANAGER, pool::MANAGER]).await;
+    let response = change_set::post(client, &path, set, &[guideway_expose::MANAGER, pool::MANAGER]).await;
     let (mut response, warnings) = response.map_err(|error| refused(error, manifests))?;
     Ok(Sent {
         status: response["status"].take(),

@@ -1,32 +1,25 @@
-//! `guideway expose`: a Backend, a Gateway and a route from flags, applied as one change.
+//! `guideway expose`: sends its flags to the API as an ExposedService, and waits until that serves.
 
 mod acme;
-mod check;
-mod endpoints;
-mod objects;
 mod readiness;
+mod request;
 mod sharing;
-mod stored;
 
 use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
-use guideway_client::change_set::{Applied, ChangeSet};
 use guideway_client::{self as client, Client, RequestError};
-use serde_json::Value;
+use guideway_expose::LABEL;
+pub(super) use guideway_expose::dns_label;
 
-use self::check::Check;
-use self::endpoints::{Weight, endpoint, standby, weight};
-use super::manifest::{self, Protocol, YamlError};
+use self::request::Written;
+use super::manifest::{self, YamlError};
+use super::rollout;
 use super::wait::{self, WaitError};
-use super::{apply, rollout};
 
-/// The label of the objects that this command creates; its value is their name.
-const LABEL: &str = "guideway.dev/expose";
-
-/// Not the field manager of `guideway apply`, so that a second `expose` keeps the fields that were added since.
-pub(super) const MANAGER: &str = "guideway-expose";
+/// How long a dry run waits to learn whether the service exists.
+pub(super) const PREVIEW_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct ExposeArgs {
@@ -38,20 +31,20 @@ pub(super) struct ExposeArgs {
     ports: Vec<u16>,
     /// Endpoint, by IP address or DNS name; repeatable, and required for a new service. Without a port, it has those of --port
     #[arg(long = "to", value_name = "HOST[:PORT]", value_parser = endpoint)]
-    endpoints: Vec<Value>,
+    endpoints: Vec<String>,
     /// Add an endpoint to the service, and keep the others; repeatable
-    #[arg(long = "add", value_name = "HOST[:PORT]", value_parser = endpoint, conflicts_with_all = ["endpoints", "dry_run"])]
-    added: Vec<Value>,
+    #[arg(long = "add", value_name = "HOST[:PORT]", value_parser = endpoint, conflicts_with = "endpoints")]
+    added: Vec<String>,
     /// Remove an endpoint, or every endpoint of a server, and keep the others; repeatable. Its TCP connections stay open
-    #[arg(long = "remove", value_name = "HOST[:PORT]", value_parser = endpoint, conflicts_with_all = ["endpoints", "dry_run"])]
-    removed: Vec<Value>,
+    #[arg(long = "remove", value_name = "HOST[:PORT]", value_parser = endpoint, conflicts_with = "endpoints")]
+    removed: Vec<String>,
     /// Share of an endpoint, or of every endpoint of a server, relative to the others; repeatable. Default: 1. With 0 it gets no new
     /// sessions
     #[arg(long = "weight", value_name = "HOST[:PORT]=N", value_parser = weight)]
-    weights: Vec<Weight>,
+    weights: Vec<(String, u32)>,
     /// Standby endpoint, which takes traffic only while no endpoint of --to answers; repeatable
-    #[arg(long = "standby", value_name = "HOST[:PORT]", value_parser = standby)]
-    standbys: Vec<Value>,
+    #[arg(long = "standby", value_name = "HOST[:PORT]", value_parser = endpoint)]
+    standbys: Vec<String>,
     /// Send all connections to one healthy endpoint, in the order given, and never to two at once; needs a quorum of nodes
     #[arg(long, conflicts_with_all = ["udp", "quic"])]
     single_writer: bool,
@@ -77,8 +70,8 @@ pub(super) struct ExposeArgs {
     /// Health check: tcp, tls, http, http:PATH, https, https:PATH, grpc, grpc:SERVICE, dns, dns:ZONE, ntp, postgresql, mysql, galera,
     /// redis, mqtt, smtp, quic, passive or none.
     /// Default: tcp; with --udp passive, or none with DirectReturn
-    #[arg(long, value_name = "TYPE", value_parser = check::parse)]
-    check: Option<Check>,
+    #[arg(long, value_name = "TYPE", value_parser = check)]
+    check: Option<String>,
     /// Close the TCP connections of an endpoint when it fails its health check, so that their clients reconnect to another
     #[arg(long, conflicts_with = "udp")]
     close_on_down: bool,
@@ -103,7 +96,7 @@ pub(super) struct ExposeArgs {
     /// Namespace of the objects
     #[arg(short, long, default_value = "default", value_parser = dns_label)]
     namespace: String,
-    /// Print the manifests as YAML, without contacting the cluster
+    /// Print the manifests as YAML, and change nothing. For an existing service they include its stored settings; a new one needs no cluster
     #[arg(long)]
     pub(super) dry_run: bool,
     /// Overwrite fields that were changed by other means since the last `expose`
@@ -120,21 +113,14 @@ pub(super) struct ExposeArgs {
     #[arg(long, value_name = "DURATION", default_value = "5m", conflicts_with = "no_wait")]
     #[arg(value_parser = wait::positive_duration)]
     acme_timeout: Duration,
-    /// The stored objects that the service no longer has: an ACMECertificate, or the routes of other ports.
-    #[arg(skip)]
-    obsolete: Vec<Value>,
-    /// The stored endpoints that the service no longer has.
-    #[arg(skip)]
-    dropped: Vec<String>,
-    /// Whether `guideway apply` has written the objects from an export, so that its fields count as this command's.
-    #[arg(skip)]
-    is_exported: bool,
 }
 
 /// A flag whose value is stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
 enum Setting {
     Standby,
+    #[serde(rename = "addresses")]
     Address,
     Check,
     CloseOnDown,
@@ -143,6 +129,7 @@ enum Setting {
     Quic,
     Acme,
     SingleWriter,
+    #[serde(rename = "weights")]
     Weight,
     Affinity,
     AffinityGroup,
@@ -172,14 +159,6 @@ pub(super) enum ExposeError {
     Yaml(#[from] YamlError),
     #[error("{0}")]
     Usage(String),
-    #[error("{object} exists and was not created by `guideway expose`; choose another name. Nothing was changed")]
-    NameTaken { object: String },
-    #[error("{name} is already exposed over {protocol}; choose another name, or first run `{delete}`")]
-    OtherProtocol {
-        name: String,
-        protocol: &'static str,
-        delete: String,
-    },
     #[error("{message}\nNothing was changed. Use --force-conflicts to overwrite these fields.")]
     Conflict { message: String },
     #[error("{problem}\nNothing was changed.")]
@@ -190,60 +169,86 @@ pub(super) enum ExposeError {
     NoCertificate { problem: String, delete: String },
 }
 
-/// The manifests as YAML.
-pub(super) fn dry_run(args: &ExposeArgs) -> Result<String, ExposeError> {
-    let mut args = args.clone();
-    args.complete()?;
-    Ok(manifest::yaml(&args.objects())?)
+fn endpoint(text: &str) -> Result<String, String> {
+    guideway_expose::check_endpoint(text).map(|()| text.to_owned())
 }
 
-/// Sends the objects as a ChangeSet.
-async fn send(client: &Client, args: &ExposeArgs, dry_run: bool) -> Result<Applied, ExposeError> {
-    let change = ChangeSet {
-        namespace: &args.namespace,
-        objects: &args.objects(),
-        manager: MANAGER,
-        force: args.force_conflicts,
+fn check(text: &str) -> Result<String, String> {
+    guideway_expose::check_health_check(text).map(|()| text.to_owned())
+}
+
+fn weight(text: &str) -> Result<(String, u32), String> {
+    let rule = "must be HOST=N or HOST:PORT=N with a whole number, such as 10.0.0.1:5432=9";
+    let (host, weight) = text.rsplit_once('=').ok_or(rule)?;
+    Ok((endpoint(host)?, weight.parse().map_err(|_| rule)?))
+}
+
+impl ExposeArgs {
+    fn delete_command(&self) -> String {
+        format!("guideway delete all -n {} -l {LABEL}={}", self.namespace, self.name)
+    }
+}
+
+/// The manifests as YAML: those of an update if the cluster has the service, and otherwise those of the flags alone.
+pub(super) async fn dry_run(client: Option<&Client>, args: &ExposeArgs) -> Result<String, ExposeError> {
+    let alone = request::plan(args, &[]).map(|plan| plan.objects);
+    let preview = match client {
+        Some(client) if request::exists(client, args).await => Some(request::send(client, args, true).await),
+        _ => None,
     };
-    let exporter = args.is_exported.then_some(apply::MANAGER);
-    (change
-        .take_over(client, &args.obsolete, exporter.as_slice(), dry_run)
-        .await)
-        .map_err(refusal)
+    let manifests = match (preview, alone) {
+        (Some(Ok(written)), _) => {
+            report(args, &written, " (dry run)");
+            written.manifests
+        }
+        // Flags that describe a whole service give manifests whatever the cluster has.
+        (Some(Err(error)), Ok(manifests)) => {
+            client::warn(&[format!(
+                "these manifests ignore the stored service, whose update would fail: {error}"
+            )]);
+            manifests
+        }
+        (Some(Err(error)), Err(_)) => return Err(error),
+        (None, alone) => alone?,
+    };
+    Ok(manifest::yaml(&manifests)?)
+}
+
+fn report(args: &ExposeArgs, written: &Written, suffix: &str) {
+    client::warn(&written.applied.warnings);
+    for (result, object) in &written.applied.objects {
+        wait::report(&format!("{} {result}{suffix}", readiness::reference(object)));
+    }
+    if !written.removed_endpoints.is_empty() {
+        let hint = match args.removed.is_empty() {
+            true => "; --to replaces the list, and --add extends it",
+            false => "",
+        };
+        wait::report(&format!(
+            "removed from the service: {}{hint}",
+            written.removed_endpoints.join(", ")
+        ));
+    }
+    written.advice.iter().for_each(|line| wait::report(line));
 }
 
 /// Applies the objects and waits until they serve. Returns the addresses, one a line.
 pub(super) async fn execute(client: &Client, args: &ExposeArgs) -> Result<String, ExposeError> {
-    let mut args = stored::fill_omitted(client, args.clone()).await?;
-    check_names(client, &args, &args.objects()).await?;
-    // The API stores a Gateway whose port is taken, and that would take a working service down.
-    sharing::check_or_share(client, &mut args).await?;
-    let args = &args;
-    let applied = send(client, args, false).await?;
-    client::warn(&applied.warnings);
-    for (result, object) in &applied.objects {
-        wait::report(&format!("{} {result}", readiness::reference(object)));
-    }
-    if !args.dropped.is_empty() {
-        let hint = if args.removed.is_empty() {
-            "; --to replaces the list, and --add extends it"
-        } else {
-            ""
-        };
-        wait::report(&format!("removed from the service: {}{hint}", args.dropped.join(", ")));
-    }
-    let is_new = applied.objects.first().is_some_and(|(result, _)| result == "created");
-    (args.check.iter().filter(|_| is_new).flat_map(Check::log_advice)).for_each(|line| wait::report(line));
+    let written = match request::send(client, args, false).await {
+        Err(ExposeError::Rejected { problem }) => sharing::share(client, args, problem).await?,
+        written => written?,
+    };
+    report(args, &written, "");
     if args.no_wait {
         return Ok(String::new());
     }
-    if args.acme {
-        acme::issued(client, args).await?;
+    if let Some(certificate) = written.object("ACMECertificate") {
+        acme::issued(client, args, certificate).await?;
     }
     let serving = async {
         // Until then, the status may describe the previous configuration.
-        rollout::until_served(client, &applied.rollout, args.timeout).await?;
-        readiness::serving(client, args).await
+        rollout::until_served(client, &written.applied.rollout, args.timeout).await?;
+        readiness::serving(client, args, &written).await
     };
     let serving = serving.await.map_err(|cause| ExposeError::NotServing {
         cause,
@@ -266,48 +271,4 @@ pub(super) async fn execute(client: &Client, args: &ExposeArgs) -> Result<String
         .iter()
         .flat_map(|address| [address.as_str(), "\n"])
         .collect())
-}
-
-fn refusal(error: RequestError) -> ExposeError {
-    if error.is_conflict() {
-        ExposeError::Conflict {
-            message: error.message(),
-        }
-    } else {
-        ExposeError::Request(error)
-    }
-}
-
-/// Refuses to overwrite objects of the same name, or a service of another protocol.
-async fn check_names(client: &Client, args: &ExposeArgs, objects: &[Value]) -> Result<(), ExposeError> {
-    for object in objects {
-        let found = client.find(&manifest::path(object)).await?;
-        if found.is_some() && !args.owns(found.as_ref()) {
-            let object = readiness::reference(object);
-            return Err(ExposeError::NameTaken { object });
-        }
-    }
-    for protocol in [Protocol::Tcp, Protocol::Udp, Protocol::Tls] {
-        let path = manifest::path(&args.route(protocol));
-        if protocol != args.protocol() && args.owns(client.find(&path).await?.as_ref()) {
-            return Err(ExposeError::OtherProtocol {
-                name: args.name.clone(),
-                protocol: protocol.name(),
-                delete: args.delete_command(),
-            });
-        }
-    }
-    Ok(())
-}
-
-/// An RFC 1123 label, which is valid as a name, a label value and a path segment.
-pub(super) fn dns_label(text: &str) -> Result<String, String> {
-    let is_valid = (1..=63).contains(&text.len())
-        && text
-            .chars()
-            .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-')
-        && !text.starts_with('-')
-        && !text.ends_with('-');
-    let rule = "must be 1 to 63 lower-case letters, digits and '-', with a letter or digit at both ends";
-    is_valid.then(|| text.to_owned()).ok_or_else(|| rule.to_owned())
 }

@@ -312,7 +312,7 @@ struct StatusArgs {
     /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     output: Output,
-    /// Exit with status 1 if a node, an address, a listener or a route has a problem
+    /// Exit with status 1 if a node, an address, a listener or a route has a problem; a dead or drained server beside others is none
     #[arg(long)]
     check: bool,
 }

@@ -123,7 +123,12 @@ pub(super) enum Task {
 pub(super) fn execute(task: Task) -> impl Future<Output = Result<(), Failure>> {
     Box::pin(async move {
         match task {
-            Task::Expose { args, .. } if args.dry_run => print(&expose::dry_run(&args)?),
+            Task::Expose { server, args } if args.dry_run => {
+                let client = access(&server)
+                    .ok()
+                    .map(|access| Client::new(access, expose::PREVIEW_TIMEOUT));
+                print(&expose::dry_run(client.as_ref(), &args).await?)
+            }
             Task::Expose { server, args } => print(&expose::execute(&connect(&server)?, &args).await?),
             Task::Drain { server, args } => print(&drain::drain(&connect(&server)?, &args).await?),
             Task::Undrain { server, args } => print(&drain::undrain(&connect(&server)?, &args).await?),

@@ -65,10 +65,16 @@ pub(super) fn of_stats(item: &Value) -> impl Iterator<Item = Problem> {
 
 /// One indented line for each cause, from entries of object, reason and message. Further objects with that cause are only named.
 pub(super) fn grouped(entries: impl IntoIterator<Item = [String; 3]>) -> String {
+    grouped_since(entries.into_iter().map(|entry| (entry, None)))
+}
+
+/// Like [`grouped`], with the start of each entry.
+pub(super) fn grouped_since<'a>(entries: impl IntoIterator<Item = ([String; 3], Option<&'a str>)>) -> String {
     let (mut groups, mut positions) = (Vec::<([String; 3], BTreeSet<String>)>::new(), BTreeMap::new());
-    for [object, reason, message] in entries {
-        let message = once_for_all_nodes(&message);
+    for ([object, reason, message], since) in entries {
+        let mut message = once_for_all_nodes(&message);
         let position = *positions.entry(cause(&message)).or_insert(groups.len());
+        message.extend(since.map(|since| format!(" (since {since})")));
         match groups.get_mut(position) {
             Some(([first, ..], others)) => others.extend((*first != object).then_some(object)),
             None => groups.push(([object, reason, message], BTreeSet::new())),
@@ -96,7 +102,13 @@ fn cause(message: &str) -> String {
         let word = word.trim_end_matches([':', ',', ';']);
         word.parse::<IpAddr>().is_ok() || word.parse::<SocketAddr>().is_ok()
     };
-    let words = unprefixed.map_or(message, |(_, rest)| rest).split(' ');
+    let message = unprefixed.map_or(message, |(_, rest)| rest);
+    // This remedy names its object, and says nothing about the cause.
+    let words = message
+        .split("; correct that; `guideway describe")
+        .next()
+        .unwrap_or(message)
+        .split(' ');
     Vec::from_iter(words.filter(|word| !is_address(word))).join(" ")
 }
 

@@ -1,6 +1,8 @@
 //! `guideway status`: the nodes of a cluster and what is wrong with its listeners and routes, read through the
 //! public API.
 
+mod list;
+mod listeners;
 mod writers;
 
 use std::time::Duration;
@@ -11,7 +13,7 @@ use guideway_client::{Access, Client, RequestError};
 use guideway_dataplane::Driver;
 use guideway_model::State;
 use guideway_model::resource::FloatingAddress;
-use guideway_system::text::{columns, terminal};
+use guideway_system::text::columns;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -23,9 +25,6 @@ const GATEWAY_API: &str = "/apis/gateway.networking.k8s.io/v1";
 /// Longer than the API waits for a quorum.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Listener conditions that indicate a problem unless they are `True`.
-const WANTED_CONDITIONS: [&str; 3] = ["Accepted", "ResolvedRefs", "Programmed"];
-
 const TWO_VOTERS: &str = "\
 With two voters, losing either loses the quorum. The other keeps serving and takes over Layer 2 addresses,
 but accepts no changes, calls no hook and closes single-writer routes. Add a third: `guideway join --witness`.
@@ -36,14 +35,8 @@ but accepts no changes, calls no hook and closes single-writer routes. Add a thi
 pub(crate) enum StatusError {
     #[error("{0}\nSpecify a running node with --server URL or --config FILE.")]
     Request(#[from] RequestError),
-    #[error("no quorum: {node} has had no leader since {since}, and reaches {reachable} of {voters} voters. {remedy}")]
-    NoQuorum {
-        node: String,
-        since: String,
-        reachable: u64,
-        voters: u64,
-        remedy: &'static str,
-    },
+    #[error("{0}")]
+    NoLeader(String),
     #[error("problems found: {0}")]
     Problems(usize),
 }
@@ -56,7 +49,9 @@ pub(crate) struct Report {
     nodes: Vec<NodeRow>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     addresses: Vec<FloatingAddress>,
-    problems: Vec<Problem>,
+    /// The API's list of problems. The next two fields have a part of it, in the form of earlier releases.
+    all_problems: Vec<list::Entry>,
+    problems: Vec<listeners::Problem>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     traffic_problems: Vec<problems::Problem>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -70,22 +65,12 @@ pub(crate) struct Report {
     unfiltered_routes: Vec<String>,
 }
 
-/// A condition of a listener that should not be so.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-struct Problem {
-    gateway: String,
-    listener: String,
-    condition: String,
-    status: String,
-    reason: String,
-    message: String,
-}
-
 /// Asks the API that `access` leads to.
 pub(crate) async fn fetch(access: Access) -> Result<Report, StatusError> {
     let client = Client::new(access, REQUEST_TIMEOUT);
     // Both wait for a node that does not respond.
-    let (nodes, traffic) = tokio::join!(nodes(&client), problems::fetch(&client, None, "spec.scope!=Endpoint"));
+    let traffic = problems::fetch(&client, None, "spec.scope!=Endpoint");
+    let (nodes, traffic, listed) = tokio::join!(nodes(&client), traffic, list::fetch(&client));
     let (nodes, mut traffic_problems) = (nodes?, if_available(traffic)?);
     traffic_problems.retain(|problem| problem.scope != "Listener" || problem.object.contains("/ListenerSet:"));
     let unconfirmed = format!("{GROUP}/revisions?resourceVersion=0&fieldSelector=status.phase%3DAwaitingConfirmation");
@@ -106,20 +91,23 @@ pub(crate) async fn fetch(access: Access) -> Result<Report, StatusError> {
         }
     }
     let backends = if_available(client.get(&format!("{GROUP}/backends?resourceVersion=0")).await)?;
-    Ok(Report {
+    let mut report = Report {
+        all_problems: Vec::new(),
         unfiltered_routes: if_available(firewall::unfiltered_routes(&client, None).await)?,
         writers: writers::of_list(&backends),
         survival,
         server: client.server().to_owned(),
         nodes,
         addresses,
-        problems: items(&gateways).flat_map(problems).collect(),
+        problems: items(&gateways).flat_map(listeners::problems).collect(),
         traffic_problems,
         unconfirmed_revisions: items(&unconfirmed)
             .filter(|one| one["status"]["message"].is_null())
             .cloned()
             .collect(),
-    })
+    };
+    report.all_problems = if_available(listed.map(Some))?.unwrap_or_else(|| list::of_older_node(&report));
+    Ok(report)
 }
 
 /// Empty where the node is of an older version, or the user's role does not include the resource.
@@ -131,50 +119,26 @@ fn if_available<T: Default>(result: Result<T, RequestError>) -> Result<T, Reques
 }
 
 impl Report {
-    /// Fails if the node has no leader, and with `check` if there is any problem.
+    /// Fails if the node has no leader, and with `check` if a problem affects clients or failover.
     pub(crate) fn exit_status(&self, check: bool) -> Result<(), StatusError> {
-        self.require_quorum()?;
-        let of_hosts = self.nodes.iter().map(|node| node.host_problems.len());
-        let of_addresses = self
-            .addresses
-            .iter()
-            .map(|address| guideway_client::addresses::failures(address).count());
-        let others = [
-            self.problems.len(),
-            self.traffic_problems.len(),
-            self.lost_nodes().count(),
-        ];
-        match of_hosts.chain(of_addresses).chain(others).sum() {
+        if let Some((node, staleness)) = self.staleness() {
+            let Staleness {
+                since,
+                reachable_voters: reachable,
+                voters,
+                ..
+            } = staleness;
+            return Err(StatusError::NoLeader(match 2 * reachable > *voters {
+                true => format!("no leader: {node} has had none since {since}, although the other voters answer it"),
+                false => format!(
+                    "no quorum: {node} has had no leader since {since}, and reaches {reachable} of {voters} voters"
+                ),
+            }));
+        }
+        match self.all_problems.iter().filter(|problem| problem.fails_check()).count() {
             problems @ 1.. if check => Err(StatusError::Problems(problems)),
             _ => Ok(()),
         }
-    }
-
-    fn lost_nodes(&self) -> impl Iterator<Item = [String; 3]> {
-        let lost = self.nodes.iter().filter(|node| node.live == Some(false));
-        lost.map(|node| {
-            let remedy = match has_raft_problem(node) {
-                true => "correct its host problem",
-                false => "start it, or remove it with `guideway remove`",
-            };
-            let message = format!("the leader receives no heartbeats from it; {remedy}");
-            [format!("node {}", node.name), "NodeLost".to_owned(), message]
-        })
-    }
-
-    fn require_quorum(&self) -> Result<(), StatusError> {
-        self.staleness().map_or(Ok(()), |(node, staleness)| {
-            Err(StatusError::NoQuorum {
-                node: node.to_owned(),
-                since: staleness.since.clone(),
-                reachable: staleness.reachable_voters,
-                voters: staleness.voters,
-                remedy: match self.nodes.iter().any(has_raft_problem) {
-                    true => "Correct the nodes' host problems first",
-                    false => "Start the other nodes, or check the network between their peer.listen ports; if they are lost, see `guideway recover --help`",
-                },
-            })
-        })
     }
 
     fn staleness(&self) -> Option<(&str, &Staleness)> {
@@ -196,18 +160,6 @@ impl Report {
                     node.name
                 );
             }
-            for problem in &node.host_problems {
-                let [reason, message] =
-                    ["reason", "message"].map(|field| terminal::field(problem[field].as_str().unwrap_or_default()));
-                let first = self.nodes.iter().find(|other| other.host_problems.contains(problem));
-                text += &match first.filter(|first| first.name != node.name) {
-                    Some(first) => format!(
-                        "{} has a host problem ({reason}), the same as {}.\n",
-                        node.name, first.name
-                    ),
-                    None => format!("{} has a host problem ({reason}): {message}.\n", node.name),
-                };
-            }
             // The default driver needs no explanation.
             if let Some(driver) = node
                 .driver
@@ -223,7 +175,7 @@ impl Report {
         text += &self.witness_notice().unwrap_or_default();
         text += &self.upgrade_notice().unwrap_or_default();
         if !self.addresses.is_empty() {
-            text += &format!("\n{}", address::table(&self.addresses));
+            text += &format!("\n{}", address::rows(&self.addresses));
         }
         text += &writers::table(&self.writers);
         text += &survival::summary(
@@ -245,38 +197,11 @@ impl Report {
     }
 
     fn problem_list(&self) -> String {
-        // Of a listener's conditions, Programmed repeats the cause of the others.
-        let by_listener = self
-            .problems
-            .chunk_by(|one, other| (&one.gateway, &one.listener) == (&other.gateway, &other.listener));
-        let listeners = by_listener.filter_map(|all| {
-            all.iter()
-                .max_by_key(|one| one.condition == "Programmed" && one.reason != "Pending")
-        });
-        let listeners = listeners.map(|one| {
-            let condition = format!("{}={} ({})", one.condition, one.status, one.reason);
-            [
-                format!("{} {}", one.gateway, one.listener),
-                condition,
-                one.message.clone(),
-            ]
-        });
-        let entries = self
-            .lost_nodes()
-            .chain(listeners)
-            .chain(self.traffic_problems.iter().map(problems::Problem::entry));
-        match problems::grouped(entries) {
-            none if none.is_empty() => self.without_problems(),
-            lines if self.problems.is_empty() || self.lost_nodes().next().is_some() => format!("\nProblems:\n{lines}"),
-            lines => format!("\nListeners with problems:\n{lines}"),
+        let mut text = list::text(&self.all_problems);
+        if let Some((_, staleness)) = self.staleness() {
+            text += &format!("The listeners' conditions date from {}.\n", staleness.since);
         }
-    }
-
-    fn without_problems(&self) -> String {
-        match self.staleness() {
-            Some((_, staleness)) => format!("\nThe listeners' conditions date from {}.\n", staleness.since),
-            None => "\nNo listener has a problem.\n".to_owned(),
-        }
+        text
     }
 
     /// The advice to remove a witness beside an odd number of nodes. It raises the quorum there, and so tolerates no further failure.
@@ -307,47 +232,6 @@ impl Report {
         Some(format!(
             "The cluster is at level {level}. {next} `guideway cluster finalize` to enable level {newest}.\n"
         ))
-    }
-}
-
-/// Whether a node has a host problem that keeps it out of Raft.
-fn has_raft_problem(node: &NodeRow) -> bool {
-    (node.host_problems.iter()).any(|problem| {
-        matches!(
-            problem["reason"].as_str(),
-            Some("StoreFailed" | "DiskFull" | "ClockSkew")
-        )
-    })
-}
-
-fn problems(gateway: &Value) -> Vec<Problem> {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let metadata = &gateway["metadata"];
-    let name = format!("{}/{}", text(&metadata["namespace"]), text(&metadata["name"]));
-    let listeners = gateway["status"]["listeners"].as_array().into_iter().flatten();
-    listeners
-        .flat_map(|listener| {
-            let conditions = listener["conditions"].as_array().into_iter().flatten();
-            conditions.map(move |condition| (listener, condition))
-        })
-        .filter(|(_, condition)| is_bad(condition))
-        .map(|(listener, condition)| Problem {
-            gateway: name.clone(),
-            listener: text(&listener["name"]),
-            condition: text(&condition["type"]),
-            status: text(&condition["status"]),
-            reason: text(&condition["reason"]),
-            message: text(&condition["message"]),
-        })
-        .collect()
-}
-
-fn is_bad(condition: &Value) -> bool {
-    let holds = condition["status"] == "True";
-    match condition["type"].as_str() {
-        Some("Conflicted") => holds,
-        Some(wanted) => !holds && WANTED_CONDITIONS.contains(&wanted),
-        None => false,
     }
 }
 
@@ -456,31 +340,5 @@ mod tests {
             [false, true, false, true]
         );
         assert!(!advises(3, false), "a node is down");
-    }
-
-    #[test]
-    fn only_bad_conditions_are_problems() {
-        let condition =
-            |kind: &str, status: &str| json!({"type": kind, "status": status, "reason": "R", "message": "M"});
-        let gateway = json!({
-            "metadata": {"namespace": "shop", "name": "front"},
-            "status": {"listeners": [
-                {"name": "good", "conditions": [
-                    condition("Accepted", "True"), condition("Conflicted", "False"), condition("Programmed", "True")
-                ]},
-                {"name": "bad", "conditions": [condition("Conflicted", "True"), condition("Programmed", "False")]},
-            ]}
-        });
-        let found: Vec<_> = problems(&gateway)
-            .into_iter()
-            .map(|problem| (problem.gateway, problem.listener, problem.condition))
-            .collect();
-        let expected = [("shop/front", "bad", "Conflicted"), ("shop/front", "bad", "Programmed")];
-        assert_eq!(
-            found,
-            expected.map(|(gateway, listener, condition)| {
-                (gateway.to_owned(), listener.to_owned(), condition.to_owned())
-            })
-        );
     }
 }

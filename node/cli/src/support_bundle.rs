@@ -34,8 +34,9 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 const CONCURRENT_LISTS: usize = 4;
 
-/// Resources that grow with traffic, that are the same in every cluster, or that each node's files already cover.
-const SKIPPED: [&str; 5] = [
+/// Resources that grow with traffic, that are the same in every cluster, or that other files already cover.
+const SKIPPED: [&str; 6] = [
+    "exposedservices",
     "sessions",
     "sessiongroups",
     "pins",

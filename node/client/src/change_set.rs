@@ -27,6 +27,22 @@ pub struct Applied {
     pub rollout: Value,
 }
 
+impl Applied {
+    /// Reads the status of a ChangeSet.
+    #[doc(hidden)]
+    pub fn of(status: &Value, warnings: Vec<String>) -> Applied {
+        let objects = status["objects"].as_array().into_iter().flatten().map(|one| {
+            let result = one["result"].as_str().unwrap_or_default().to_lowercase();
+            (result, one["object"].clone())
+        });
+        Applied {
+            objects: objects.collect(),
+            rollout: status["rollout"].clone(),
+            warnings,
+        }
+    }
+}
+
 /// Deletes objects atomically, and returns the warnings. Version 0.2.0 can delete them only one by one.
 pub async fn delete_all(client: &Client, references: &[Value], dry_run: bool) -> Result<Vec<String>, RequestError> {
     if let Some(warnings) = delete_atomically(client, references, dry_run).await? {
@@ -139,16 +155,8 @@ impl ChangeSet<'_> {
             },
             other => other,
         })?;
-        let objects = response["status"]["objects"].as_array().into_iter().flatten();
-        let objects = objects.map(|one| {
-            let result = one["result"].as_str().unwrap_or_default().to_lowercase();
-            (result, one["object"].clone())
-        });
-        Ok(Applied {
-            objects: objects.collect(),
-            rollout: response["status"]["rollout"].clone(),
-            warnings: warnings.iter().map(|warning| self.with_kinds(warning)).collect(),
-        })
+        let warnings = warnings.iter().map(|warning| self.with_kinds(warning));
+        Ok(Applied::of(&response["status"], warnings.collect()))
     }
 
     /// Replaces each `spec.objects[N]` with the kind of that object, because the user never sees the ChangeSet.

@@ -36,7 +36,7 @@ const MAX_RESPONSE_BYTES: usize = 64 << 20;
 const MAX_BACKUP_BYTES: usize = 2 << 30;
 
 /// Begins the warning of a node without a leader.
-const NO_QUORUM: &str = "no quorum: ";
+const NO_LEADER: [&str; 2] = ["no quorum: ", "no leader: "];
 
 /// A client for one API server. Requests are infrequent, so each uses its own connection.
 #[derive(Clone, Debug)]
@@ -306,7 +306,9 @@ impl Client {
 /// Every response of a node without a leader warns of it. Prints the first such warning of this process, and returns the other warnings.
 fn without_staleness(warnings: Vec<String>) -> Vec<String> {
     static WARNED: Once = Once::new();
-    let (stale, others): (Vec<_>, _) = warnings.into_iter().partition(|text| text.starts_with(NO_QUORUM));
+    let (stale, others): (Vec<_>, _) = warnings
+        .into_iter()
+        .partition(|text| NO_LEADER.iter().any(|start| text.starts_with(start)));
     if !stale.is_empty() {
         WARNED.call_once(|| warn(&stale));
     }

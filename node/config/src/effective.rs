@@ -105,6 +105,25 @@ mod tests {
     }
 
     #[test]
+    fn the_password_of_the_proxy_is_never_shown() {
+        let parse = |url: &str| {
+            Config::parse(
+                Path::new("node.toml"),
+                &format!("name = 'b'\n[http_proxy]\nurl = '{url}'"),
+            )
+        };
+        let (config, effective) = parse("http://jane:secret@proxy:3128").expect("valid");
+        let shown = format!(
+            "{effective}{config:?}{}",
+            parse("socks://jane:secret@proxy").expect_err("invalid")
+        );
+        assert!(
+            shown.contains("url = \"http://REDACTED@proxy:3128\"") && !shown.contains("secret"),
+            "{shown}"
+        );
+    }
+
+    #[test]
     fn every_key_is_read() {
         let (_, effective) = Config::parse(Path::new("node.toml"), "name = \"b\"").expect("valid");
         let read: Vec<_> = effective.values.iter().map(|(key, _, _)| key.name).collect();

@@ -319,6 +319,21 @@ pub(crate) const ACME_HOOK_TIMEOUT: Key = Key {
     meaning: "How long an ACME hook may run before it is killed, which fails the order.",
 };
 
+pub(crate) const HTTP_PROXY_URL: Key = Key {
+    name: "http_proxy.url",
+    default: Some("\"\""),
+    rule: "a URL such as \"http://proxy.example.com:3128\" or \"http://USER:PASSWORD@proxy.example.com:3128\", or \"\" for none",
+    meaning: "The HTTP proxy through which the node reaches sign-in providers and ACME servers. HTTPS_PROXY is not read.",
+};
+
+pub(crate) const HTTP_PROXY_EXCEPT: Key = Key {
+    name: "http_proxy.except",
+    default: Some("[]"),
+    rule: "a list of DNS names and CIDRs, such as [\"corp.example.com\", \"10.0.0.0/8\"]",
+    meaning: "Servers that the node reaches without the proxy, besides loopback. A name covers those below it, and a CIDR \
+        covers URLs that have an address as their host.",
+};
+
 pub(crate) const FORWARDING_MAX_FLOWS: Key = Key {
     name: "forwarding.max_flows",
     default: Some("262144"),
@@ -443,6 +458,8 @@ pub const ALL: &[&Key] = &[
     &FAILOVER_HOOK_INTERVAL,
     &ACME_HOOKS,
     &ACME_HOOK_TIMEOUT,
+    &HTTP_PROXY_URL,
+    &HTTP_PROXY_EXCEPT,
     &BGP_BIRD_SOCKET,
     &BGP_FRR_SOCKET,
     &FORWARDING_MAX_FLOWS,

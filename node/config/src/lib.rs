@@ -69,6 +69,8 @@ pub struct Config {
     pub hooks: Hooks,
     /// Executables that publish the DNS records of ACME challenges.
     pub acme: Acme,
+    /// The proxy for sign-in providers and ACME servers, if any.
+    pub http_proxy: Option<guideway_https::Proxy>,
     /// The BGP daemon to query, if any.
     pub bgp_daemon: Option<BgpDaemon>,
     /// Slots of the flow table of kernel forwarding.
@@ -319,6 +321,7 @@ fn read(reader: &mut Reader<'_>) -> Option<Config> {
     let heartbeat_interval = reader.read(&keys::FAILOVER_INTERVAL, value::heartbeat_interval);
     let hooks = read_hooks(reader);
     let acme = read_acme(reader);
+    let http_proxy = read_http_proxy(reader);
     let bgp_daemon = read_bgp_daemon(reader);
     let forwarding_max_flows = reader.read(&keys::FORWARDING_MAX_FLOWS, value::forwarded_flows);
     let name_servers = reader.read(&keys::DNS_SERVERS, value::name_servers);
@@ -351,6 +354,7 @@ fn read(reader: &mut Reader<'_>) -> Option<Config> {
         },
         hooks: hooks?,
         acme: acme?,
+        http_proxy: http_proxy?,
         bgp_daemon: bgp_daemon?,
         forwarding_max_flows: forwarding_max_flows?,
         dns: Dns {
@@ -392,6 +396,18 @@ fn read_acme(reader: &mut Reader<'_>) -> Option<Acme> {
         hooks: hooks?,
         hook_timeout: hook_timeout?,
     })
+}
+
+fn read_http_proxy(reader: &mut Reader<'_>) -> Option<Option<guideway_https::Proxy>> {
+    let proxy = reader.read(&keys::HTTP_PROXY_URL, value::http_proxy);
+    let exceptions = reader.read(&keys::HTTP_PROXY_EXCEPT, value::proxy_exceptions)?;
+    if proxy == Some(None) && !exceptions.is_empty() {
+        reader.invalid(
+            &keys::HTTP_PROXY_EXCEPT,
+            "has no effect without http_proxy.url; set that, or remove this key".to_owned(),
+        );
+    }
+    Some(proxy?.map(|proxy| proxy.except(exceptions)))
 }
 
 fn read_bgp_daemon(reader: &mut Reader<'_>) -> Option<Option<BgpDaemon>> {

@@ -50,7 +50,11 @@ impl<'a> Reader<'a> {
         if let Some(value) = self.find(key) {
             let span = value.span();
             let converted = convert(value.get_ref());
-            let found = self.source(value);
+            let mut found = self.source(value);
+            // Support bundles and logs have this text.
+            if let Some((_, place)) = found.rsplit_once('@').filter(|_| key.name == keys::HTTP_PROXY_URL.name) {
+                found = format!("\"http://REDACTED@{}\"", place.trim_end_matches(['"', '\'']));
+            }
             match converted {
                 Some(_) => self.effective.push(key, found, false),
                 None => self.push(span.start, Some(key.name), broken(&found, key)),

@@ -194,6 +194,18 @@ pub(super) fn hooks(value: &DeValue<'_>) -> Option<BTreeMap<String, PathBuf>> {
     entries.collect()
 }
 
+pub(super) fn http_proxy(value: &DeValue<'_>) -> Option<Option<guideway_https::Proxy>> {
+    match value.as_str()? {
+        "" => Some(None),
+        url => guideway_https::Proxy::parse(url).map(Some),
+    }
+}
+
+pub(super) fn proxy_exceptions(value: &DeValue<'_>) -> Option<Vec<guideway_https::Exception>> {
+    let texts = value.as_array()?.iter().map(|item| item.get_ref().as_str());
+    texts.map(|text| guideway_https::Exception::parse(text?)).collect()
+}
+
 pub(super) fn hook_duration(value: &DeValue<'_>) -> Option<Duration> {
     duration(value, Duration::from_secs(1), HOUR)
 }

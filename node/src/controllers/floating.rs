@@ -34,7 +34,7 @@ use crate::telemetry::metrics::NodeMetrics;
 use guideway_config::Failover;
 
 /// How long a node that shuts down waits for other nodes to take its addresses. After that they fail over.
-const HANDOVER_DEADLINE: Duration = Duration::from_secs(1);
+const TRANSFER_DEADLINE: Duration = Duration::from_secs(1);
 
 /// How much longer it serves an address until the new owner's hook has succeeded. `TimeoutStopSec` of the unit must cover it.
 const PROVIDER_DEADLINE: Duration = Duration::from_secs(60);
@@ -166,7 +166,7 @@ impl Floating {
         if self.view.borrow().reports.is_empty() {
             return;
         }
-        let mut has_left = self.wait_until_left(HANDOVER_DEADLINE).await;
+        let mut has_left = self.wait_until_left(TRANSFER_DEADLINE).await;
         if !has_left && self.view.borrow().reports.values().any(|report| report.retained) {
             tracing::info!("serving floating addresses until their hooks have moved them");
             has_left = self.wait_until_left(PROVIDER_DEADLINE).await;

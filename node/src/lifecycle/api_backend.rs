@@ -189,7 +189,12 @@ impl Cluster for ConsensusCluster {
     }
 
     fn problem_of_silent_node(&self, node: NodeId) -> Option<(String, String)> {
-        let fault = self.consensus.fault_of_peer(node)?;
+        // The heartbeats of a node that died stop before the leader marks it down.
+        let is_lost = self.data_path.state().node(node).is_some_and(|record| !record.live);
+        let fault = match is_lost && self.heartbeats.heard().contains(&node) {
+            true => self.consensus.fault_of_running_peer(node)?,
+            false => self.consensus.fault_of_peer(node)?,
+        };
         Some((fault.reason.to_owned(), fault.message))
     }
 

@@ -18,7 +18,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::data_path::LeasePublisher;
 use crate::lifecycle::upgrade::CONTROL_SOCKET;
-use crate::lifecycle::upgrade::hand_over::{Committed, Origin};
+use crate::lifecycle::upgrade::old_process::{Committed, Origin};
 use crate::lifecycle::upgrade::take_over::{self, Predecessor};
 use crate::lifecycle::{Node, StartError, TaskEnded};
 use crate::parts::Parts;

@@ -58,6 +58,7 @@ impl Node {
         parts: Arc<dyn Parts>,
         mut predecessor: Option<&mut Predecessor<'_>>,
     ) -> Result<Node, StartError> {
+        guideway_https::set_proxy(config.http_proxy.clone());
         let mut inherit = |name: &str, address: SocketAddr| predecessor.as_mut()?.sections.take_listener(name, address);
         let old_metrics = inherit(METRICS_SOCKET, config.metrics_listen);
         let old_api = inherit(API_SOCKET, config.api_listen);

@@ -19,7 +19,7 @@ pub(super) const WORKERS_DEADLINE: Duration = Duration::from_secs(2);
 pub(super) const SERVERS_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Timeout of the leadership transfer.
-const HANDOVER_DEADLINE: Duration = Duration::from_secs(2);
+const TRANSFER_DEADLINE: Duration = Duration::from_secs(2);
 
 /// How long consensus may take to close its store. Acknowledged writes are already durable.
 const CONSENSUS_DEADLINE: Duration = Duration::from_secs(3);
@@ -99,7 +99,7 @@ pub(super) async fn close_consensus(consensus: Consensus) {
 
 /// Waits for a leadership transfer, which may fail, and logs its outcome.
 pub(super) async fn log_transfer(consensus: &Consensus, transfer: impl Future<Output = Result<NodeId, TransferError>>) {
-    match timeout(consensus.timeout(HANDOVER_DEADLINE), transfer).await {
+    match timeout(consensus.timeout(TRANSFER_DEADLINE), transfer).await {
         Ok(Ok(node)) => tracing::info!(to = %node_name(consensus, node), "transferred leadership"),
         Ok(Err(TransferError::NotLeader { .. } | TransferError::NoSuccessor)) => {}
         Ok(Err(error)) => {

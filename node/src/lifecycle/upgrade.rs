@@ -22,7 +22,7 @@
 //! timeout, which a busy new process extends unless traffic is paused.
 //! The new one waits until the old one answers, kills it or exits.
 
-pub(super) mod hand_over;
+pub(super) mod old_process;
 mod progress;
 mod protocol;
 pub(super) mod retire;

@@ -29,7 +29,7 @@ impl Sections {
             || section.descriptors.len() > MAX_DESCRIPTORS
         {
             return Err(io::Error::other(format!(
-                "handover section {name} exceeds the limits of {MAX_SECTIONS} sections, {MAX_PAYLOAD_BYTES} bytes and \
+                "upgrade section {name} exceeds the limits of {MAX_SECTIONS} sections, {MAX_PAYLOAD_BYTES} bytes and \
                  {MAX_DESCRIPTORS} file descriptors"
             )));
         }

@@ -11,6 +11,7 @@ use guideway_model::certificate::certificate_info;
 use guideway_model::meta::Timestamp;
 use guideway_model::node::Protocol;
 use guideway_model::plan::{ListenerService, TlsHandling};
+use guideway_model::problems::{self, Entry, Severity};
 use guideway_model::resource::Announce;
 use guideway_model::serving::{self, Problems};
 use guideway_model::traffic::{Availability, Key, inventory_with};
@@ -56,8 +57,8 @@ guideway_metrics::declare! {
     WRITER_EPOCH: Gauge("guideway_cluster_writer_epoch", Count, ["backend"]) =
         "The epoch of a Backend with singleWriter, which rises with each new writer";
     PROBLEM: Gauge("guideway_cluster_problem", Count, ["scope", "name", "reason", "state"]) =
-        "1 for each problem that `guideway stats` shows. scope is route, listener, namespace or cluster, and state is \
-         down or degraded";
+        "1 for each problem that `guideway status` lists, except those of hosts and of the quorum. scope is route, listener, gateway, \
+         endpoint, namespace, node, address, source, drain or cluster, and state is down or degraded";
     CERTIFICATE_EXPIRES: Gauge("guideway_cluster_certificate_expires_seconds", Seconds, ["secret"]) =
         "Expiry of a certificate that a listener presents to clients or endpoints, as a Unix timestamp";
     ACME_RENEWABLE: Gauge("guideway_cluster_acme_certificate_renewable", Count, ["certificate", "secret"]) =
@@ -97,10 +98,9 @@ impl Collector {
             page.writers(&state);
             let now = consensus.agreed_time();
             page.acme_certificates(&state, now.into());
-            let problems = serving::problems(&state, now);
-            page.problems(&problems);
+            page.problems(&problems::list(&state, now));
             if let Some(plan) = current_plan.get() {
-                page.routes(&state, &plan, &problems);
+                page.routes(&state, &plan, &serving::problems(&state, now));
                 page.certificates(&state, &plan);
             }
         }
@@ -183,25 +183,21 @@ impl Page {
         }
     }
 
-    fn problems(&mut self, problems: &Problems) {
+    fn problems(&mut self, problems: &[Entry]) {
         // Several problems can have the same labels.
-        let mut series = BTreeSet::new();
-        for (key, found) in problems {
-            let (scope, name) = match key {
-                Key::Cluster => ("cluster", String::new()),
-                Key::Namespace(name) => ("namespace", name.clone()),
-                Key::Listener(name) => (
-                    "listener",
-                    format!("{}/{}/{}", name.namespace, name.gateway, name.listener),
-                ),
-                Key::Route(route) | Key::Endpoint(route, _) => ("route", format!("{}/{}", route.namespace, route.name)),
+        let series = BTreeSet::from_iter(problems.iter().map(|problem| {
+            let name = match (problem.scope, problem.namespace.as_str()) {
+                ("namespace", namespace) => namespace.to_owned(),
+                (_, "") => problem.name.clone(),
+                (_, namespace) => format!("{namespace}/{}", problem.name),
             };
-            series.extend(
-                found
-                    .iter()
-                    .map(|problem| (scope, name.clone(), &problem.reason, problem.is_down)),
-            );
-        }
+            (
+                problem.scope,
+                name,
+                &problem.reason,
+                problem.severity == Severity::Critical,
+            )
+        }));
         for (scope, name, reason, is_down) in series {
             self.add(
                 &PROBLEM,

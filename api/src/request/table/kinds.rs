@@ -48,6 +48,8 @@ pub(super) fn columns(resource: &Resource) -> &'static [Column] {
         ("guideway.dev", "RouteReview") => live::ROUTE_REVIEW,
         ("guideway.dev", "Session") => live::SESSION,
         ("guideway.dev", "SessionGroup") => live::SESSION_GROUP,
+        ("guideway.dev", "ExposedService") => super::services::EXPOSED_SERVICE,
+        ("guideway.dev", "Problem") => super::services::PROBLEM,
         ("guideway.dev", "Pool") => live::POOL,
         ("guideway.dev", "TrafficStats") => super::traffic::TRAFFIC_STATS,
         ("guideway.dev", "Certificate") => super::certificates::CERTIFICATE,

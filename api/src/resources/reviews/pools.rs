@@ -6,24 +6,24 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::http::{Response, StatusCode};
+use axum::http::Response;
 use guideway_model::impact::moved_rows;
 use guideway_model::outcome::{Cause, CauseReason};
 use guideway_model::plan::{self, Plan};
 use guideway_model::{Object, State};
 
-use super::{Received, complete, decode, not_applied, received};
+use super::{decode, not_applied};
 use crate::auth::authorization;
 use crate::context::Server;
 use crate::http::blocking::blocking;
 use crate::http::body::Payload;
 use crate::http::query::{Freshness, WriteParameters};
-use crate::http::response;
 use crate::http::status::Status;
 use crate::request::target::Target;
+use crate::resources::create_only::Received;
 use crate::resources::pools::{RoutePool, Share, route_pools, shares};
 use crate::resources::types::pool::{EndpointChange, PoolChange, PoolReviewSpec, PoolReviewStatus};
-use crate::resources::types::{RawObject, field_names, from_json, to_json};
+use crate::resources::types::{RawObject, from_json};
 
 /// Handles `POST`: returns the review with its status.
 pub(crate) async fn create(
@@ -32,13 +32,9 @@ pub(crate) async fn create(
     parameters: &WriteParameters,
     payload: &Payload,
 ) -> Result<Response<Body>, Status> {
-    let Received {
-        mut body,
-        name,
-        warnings,
-    } = received(target, parameters, payload, &field_names::<PoolReviewSpec>())?;
-    let invalid = |causes| Status::invalid(&target.resource, &name, causes);
-    let spec: PoolReviewSpec = from_json(&body["spec"]);
+    let received = Received::read::<PoolReviewSpec>(target, parameters, payload)?;
+    let invalid = |causes| received.invalid(causes);
+    let spec: PoolReviewSpec = from_json(&received.body["spec"]);
     let Some(RawObject(manifest)) = spec.with_object.filter(|manifest| manifest.0.is_object()) else {
         return Err(invalid(vec![Cause {
             field: "spec.withObject".to_owned(),
@@ -55,10 +51,7 @@ pub(crate) async fn create(
     let running = server.cluster.plan();
     let status = blocking(move || evaluate(&state, running.as_deref(), object, &namespace)).await?;
     let status = status.map_err(|cause| invalid(vec![cause]))?;
-    complete(&mut body, to_json(status));
-    let mut response = response::json(StatusCode::CREATED, &target.view.one(target, body));
-    response::warn(&mut response, &warnings);
-    Ok(response)
+    Ok(received.respond(status))
 }
 
 /// `status`: the pools of a namespace that the object would change.

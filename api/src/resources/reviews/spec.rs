@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use guideway_model::node::Protocol;
 use guideway_model::outcome::{Cause, CauseReason};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use crate::resources::types::from_json;
 use crate::resources::types::review::{ListenerProtocol, RouteReviewSpec};
@@ -40,19 +40,6 @@ pub(super) enum ListenerSelector {
 /// Collects validation errors.
 struct Reader {
     causes: Vec<Cause>,
-}
-
-/// Paths of a review's unknown fields, given the known fields of its `spec`.
-pub(super) fn unknown_fields(review: &Value, fields: &[String]) -> Vec<String> {
-    let unknown_in = |object: &Value, known: &[&str], prefix: &str| -> Vec<String> {
-        let names = object.as_object().into_iter().flat_map(Map::keys);
-        let unknown = names.filter(|name| !known.contains(&name.as_str()));
-        unknown.map(|name| format!("{prefix}{name}")).collect()
-    };
-    let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
-    let mut unknown = unknown_in(review, &["apiVersion", "kind", "metadata", "spec", "status"], "");
-    unknown.extend(unknown_in(&review["spec"], &fields, "spec."));
-    unknown
 }
 
 impl Spec {
@@ -229,6 +216,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::resources::create_only::unknown_fields;
     use crate::resources::types::field_names;
 
     #[test]

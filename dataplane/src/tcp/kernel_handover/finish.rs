@@ -16,9 +16,9 @@ use crate::io::sockets::repair;
 use crate::listener::session_ids::local_id;
 use crate::state::affinity::AffinityRef;
 use crate::state::limits::endpoint_slots::EndpointSlot;
-use crate::tcp::handover::TLS_VERSIONS;
 use crate::tcp::record::Record;
 use crate::tcp::sessions::Sessions;
+use crate::tcp::upgrade::TLS_VERSIONS;
 
 /// A longer list of ALPN protocols is not replicated.
 const MAX_PROTOCOL_BYTES: usize = 255;

@@ -66,7 +66,7 @@ impl Flows {
                 }
             }
             let first = Selection::new(attempt);
-            let key = self.open_or_hand_over(ring, single, hash, Some(Chosen { hash, first }))?;
+            let key = self.open_or_migrate(ring, single, hash, Some(Chosen { hash, first }))?;
             if self.state.records.get(key)?.attempt.entry != attempt.entry {
                 // This node could not even connect a socket to the endpoint.
                 listener_state.base.suspend(attempt.entry, self.state.clock.now());

@@ -11,9 +11,9 @@ use guideway_plan::floating::{AddressProblem, AddressReport, Assignment, MoveRea
 use guideway_plan::resource::Announce;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use super::handover::{Handover, HandoverState, LinkState, monotonic};
 use super::link::Link;
 use super::routed::RoutedLink;
+use super::upgrade::{Handover, HandoverState, LinkState, monotonic};
 use super::{Config, Kernel, Lease, Listening, Peers, Settings, Shared, View};
 use crate::core::{LEASE, Mac, Segment};
 use crate::host::{Host, Interface, LOOPBACK, missing_capabilities, problem};

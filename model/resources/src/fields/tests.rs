@@ -12,9 +12,9 @@ fn table_lists_exactly_the_schema_fields() {
     let mut problems = Vec::new();
     for kind in Kind::all() {
         let mut table = BTreeMap::new();
-        for (parent, name, effect) in entries(METADATA).chain(entries(groups(kind))) {
-            let repeated = table.insert(join(&parent, name), effect).is_some();
-            problems.extend(repeated.then(|| format!("{kind:?} {parent}.{name} is in the table twice")));
+        for (path, row) in entries(METADATA).chain(entries(groups(kind))) {
+            let repeated = table.insert(path.clone(), row.effect).is_some();
+            problems.extend(repeated.then(|| format!("{kind:?} {path} is in the table twice")));
         }
         // A row covers nested fields only if it warns and none of them has its own row.
         let is_inside = |path: &str, outer: &str| {
@@ -42,6 +42,123 @@ fn table_lists_exactly_the_schema_fields() {
         problems.extend(unknown.map(|path| format!("{kind:?} has no field {path}")));
     }
     assert!(problems.is_empty(), "{}", problems.join("\n"));
+}
+
+/// The cluster level of the first release whose schemas have each field, as `Kind.path`, and each value, as `Kind.path = "value"`.
+fn released_levels() -> BTreeMap<String, u32> {
+    let releases = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../chaos-tests/released");
+    let mut levels = BTreeMap::new();
+    for (version, level) in [("0.1.0", 6), ("0.2.0", 7), ("0.3.0", 8), ("0.4.0", 9)] {
+        let interfaces = std::fs::read_to_string(releases.join(version).join("interfaces.txt")).expect(version);
+        for line in interfaces.lines().filter(|line| line.starts_with("schema ")) {
+            let (name, value) = line.split_once(" = ").unzip();
+            let name = name.unwrap_or(line).rsplit('/').next().unwrap_or_default();
+            let name = name.split(':').next().unwrap_or_default().trim_end_matches("[]");
+            let key = value.map_or_else(|| name.to_owned(), |value| format!("{name} = {value}"));
+            levels.entry(key).or_insert(level);
+        }
+    }
+    levels
+}
+
+/// An older node drops a field that it does not know, and cannot decode an unknown value.
+#[test]
+fn each_field_and_value_has_the_level_of_its_first_release() {
+    const UNRELEASED: u32 = 10;
+    let (released, mut problems) = (released_levels(), Vec::new());
+    for kind in Kind::all() {
+        let rows = Vec::from_iter(entries(groups(kind)));
+        for field in page::fields(kind)
+            .iter()
+            .filter(|field| !field.path.starts_with("metadata"))
+        {
+            let covers = |path: &str| {
+                let rest = field.path.strip_prefix(path);
+                rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+            };
+            let covering = Vec::from_iter(rows.iter().filter(|(path, _)| covers(path)).map(|(_, row)| row));
+            let level = covering.iter().map(|row| row.level).fold(kind.level(), u32::max);
+            let name = format!("{}.{}", kind.info().name, field.path);
+            let first = |key: &String| released.get(key).copied().unwrap_or(UNRELEASED);
+            if level != first(&name) && (field.is_leaf || first(&name) == UNRELEASED) {
+                problems.push(format!("{name}: its row needs level {}, not {level}", first(&name)));
+            }
+            for value in field.values() {
+                let key = format!("{name} = {value:?}");
+                let declared = covering
+                    .iter()
+                    .flat_map(|row| row.values)
+                    .find(|(one, _)| *one == value);
+                if declared.map_or(level, |(_, level)| *level) != first(&key) {
+                    problems.push(format!("{key}: give it level {} with `values`", first(&key)));
+                }
+            }
+        }
+    }
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
+}
+
+#[test]
+fn each_setting_has_modes_and_the_default_of_its_schema() {
+    let mut problems = Vec::new();
+    for kind in [Kind::Backend, Kind::ClientTrafficPolicy, Kind::BackendTrafficPolicy] {
+        let rows = BTreeMap::from_iter(entries(groups(kind)));
+        let is_setting = |path: &str| path.starts_with("spec.") && !path.starts_with("spec.targetRefs");
+        for field in page::fields(kind)
+            .iter()
+            .filter(|field| field.is_leaf && is_setting(&field.path))
+        {
+            let Some((_, default)) = rows.get(&field.path).and_then(|row| row.setting) else {
+                problems.push(format!("{kind:?} {}: add a row with `setting`", field.path));
+                continue;
+            };
+            let description = field.description.replace('\n', " ").replace('`', "");
+            let agrees = match &field.schema["default"] {
+                Value::Null => !description.contains(" Default") || description.contains(default),
+                stated => stated.to_string().trim_matches('"') == default,
+            };
+            problems.extend((!agrees).then(|| format!("{kind:?} {}: its schema has another default", field.path)));
+        }
+    }
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
+}
+
+#[test]
+fn the_rows_decide_what_the_kernel_refuses() {
+    let target = json!([{"group": "gateway.networking.k8s.io", "kind": "TCPRoute", "name": "db"}]);
+    let of_backend = |mut spec: Value| {
+        spec["targetRefs"] = target.clone();
+        let refusals = backend_refusals(&serde_json::from_value(spec).expect("a spec"));
+        [
+            refusals.tcp,
+            refusals.udp,
+            refusals.direct_return_tcp,
+            refusals.direct_return_udp,
+        ]
+        .map(Option::unwrap_or_default)
+    };
+    assert_eq!(of_backend(json!({"timeout": {"tcp": {"idleTimeout": "1h"}}})), [""; 4]);
+    let all = json!({
+        "tcpKeepalive": {},
+        "proxyProtocol": {"version": "V2"},
+        "timeout": {"tcp": {"retryTimeout": "1s"}},
+        "udp": {"expectedReplies": 1},
+    });
+    assert_eq!(
+        of_backend(all),
+        [
+            "tcpKeepalive",
+            "proxyProtocol",
+            "timeout.tcp.retryTimeout",
+            "udp.expectedReplies"
+        ]
+    );
+    let spec = json!({"targetRefs": target, "timeout": {"tcp": {"userTimeout": "9s"}}, "udp": {"amplification": {}}});
+    let refusals = client_refusals(&serde_json::from_value(spec).expect("a spec"));
+    assert_eq!(
+        (refusals.tcp, refusals.udp),
+        (Some("timeout.tcp.userTimeout"), Some("udp.amplification"))
+    );
 }
 
 /// The fields that the warnings for a manifest name.

@@ -155,6 +155,7 @@ impl ClientTrafficPolicySpec {
             port_range: None,
             guard: self.guard(sources),
             accept_limits: self.connection.accept_limits.clone(),
+            refusals: crate::settings::KernelRefusals::default(),
         }
     }
 

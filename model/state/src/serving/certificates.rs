@@ -1,7 +1,9 @@
 //! Certificates that a node serves, but that a verifying client rejects.
 
 use guideway_resources::certificate::certificate_info;
+use guideway_resources::kind::Kind;
 use guideway_resources::meta::Timestamp;
+use guideway_resources::name::Name;
 use guideway_resources::object::ObjectKey;
 use guideway_status::certificates::certificates;
 use guideway_status::host::HostKey;
@@ -43,4 +45,23 @@ pub(super) fn problem(state: &State, route: &ObjectKey, now: Timestamp) -> Optio
             )
         })
     })
+}
+
+/// When the last of a route's certificates expired, or was written.
+pub(super) fn start(state: &State, route: &ObjectKey, reason: &str) -> Option<Timestamp> {
+    let mut times = Vec::new();
+    for (point, _) in state.index().attachments_of(route).iter() {
+        let owner = Owner::of(state, &point.owner)?;
+        let listeners = owner
+            .listeners
+            .iter()
+            .filter(|listener| listener.name == point.listener);
+        for secret in listeners.flat_map(|listener| certificates(state, &owner, listener).valid) {
+            times.extend(match reason {
+                "CertificateExpired" => certificate_info(secret).ok().and_then(|facts| facts.not_after),
+                _ => super::overview::last_written(state, &Name::of(&secret.metadata).key(Kind::Secret)),
+            });
+        }
+    }
+    times.into_iter().max()
 }

@@ -5,25 +5,51 @@ use std::collections::BTreeMap;
 use guideway_plan::plan::ListenerName;
 use guideway_plan::traffic::Key;
 use guideway_resources::kind::Kind;
-use guideway_resources::meta::{Condition, ConditionStatus, UnixMillis};
+use guideway_resources::meta::{Condition, ConditionStatus, Timestamp, UnixMillis};
 use guideway_resources::object::{Object, ObjectKey};
-use guideway_status::condition::{ACCEPTED, PROGRAMMED};
+use guideway_status::condition::{ACCEPTED, HEALTHY, PROGRAMMED};
 use guideway_status::owner::Owner;
+use guideway_status::view::StateView;
 
 use super::route::route_problems_at;
-use super::{Problem, removed_frontends, route_name, route_problems};
+use super::{Problem, certificates, removed_frontends, route_name, route_problems};
 use crate::state::State;
 
 /// Problems of routes, listeners, namespaces and the cluster.
 pub type Problems = BTreeMap<Key, Vec<Problem>>;
 
+/// A problem, with the object that has it if there is one, and its start if that is known.
+pub(crate) struct Located {
+    pub(crate) key: Key,
+    pub(crate) object: Option<ObjectKey>,
+    pub(crate) problem: Problem,
+    pub(crate) since: Option<Timestamp>,
+}
+
 /// Every problem at this time.
 pub fn problems(state: &State, now: UnixMillis) -> Problems {
     let mut all = Problems::new();
-    let mut add = |key: Key, problem: Problem| all.entry(key).or_default().push(problem);
+    for Located { key, problem, .. } in located(state, now) {
+        all.entry(key).or_default().push(problem);
+    }
+    all
+}
+
+/// Every problem at this time, with its object and its start.
+pub(crate) fn located(state: &State, now: UnixMillis) -> Vec<Located> {
+    let mut all = Vec::new();
+    let mut add = |key, object, problem, since| {
+        all.push(Located {
+            key,
+            object,
+            problem,
+            since,
+        })
+    };
     for route in routes(state, None).map(Object::key) {
         for problem in route_problems_at(state, &route, now) {
-            add(Key::Route(route_name(&route)), problem);
+            let since = route_problem_start(state, &route, &problem.reason);
+            add(Key::Route(route_name(&route)), Some(route.clone()), problem, since);
         }
     }
     for owner in &state.index().ours {
@@ -32,17 +58,36 @@ pub fn problems(state: &State, now: UnixMillis) -> Problems {
                 is_down: condition.reason != "Pending",
                 ..Problem::degraded("NotProgrammed", &condition.message)
             };
-            add(Key::Listener(ListenerName::of(owner, listener)), problem);
+            let key = Key::Listener(ListenerName::of(owner, listener));
+            add(key, Some(owner.clone()), problem, Some(condition.last_transition_time));
         }
     }
+    all.extend(of_changes(state, now));
+    all
+}
+
+/// The problems that no route or listener shows.
+fn of_changes(state: &State, now: UnixMillis) -> Vec<Located> {
+    let mut all = Vec::new();
+    let mut add = |key, object, problem, since| {
+        all.push(Located {
+            key,
+            object,
+            problem,
+            since,
+        })
+    };
     for removed in removed_frontends(state, now) {
         let (number, frontend, route) = (removed.revision, &removed.frontend, &removed.route);
         let text = format!(
             "revision {number} removed {frontend} while {route} had traffic; undo it with `guideway rollback --only {number}`"
         );
+        let since = state.history().get(number).map(|revision| revision.time.into());
         add(
             namespace(state, &route.namespace),
+            None,
             of_revision("FrontendRemoved", number, &text),
+            since,
         );
     }
     for pending in state.history().unconfirmed().pending() {
@@ -50,30 +95,71 @@ pub fn problems(state: &State, now: UnixMillis) -> Problems {
             let number = pending.revision.number;
             let text =
                 format!("revision {number} was not confirmed, and is not rolled back in full: {failure}; correct that");
-            add(Key::Cluster, of_revision("RollbackFailed", number, &text));
+            add(
+                Key::Cluster,
+                None,
+                of_revision("RollbackFailed", number, &text),
+                Some(pending.deadline.into()),
+            );
         }
     }
     for (input, message) in state.ignored_updates() {
-        add(
-            namespace(state, &input.namespace),
-            Problem::degraded("UpdateIgnored", message),
-        );
+        let (key, since) = (namespace(state, &input.namespace), last_written(state, &input));
+        add(key, Some(input), Problem::degraded("UpdateIgnored", message), since);
     }
     for ban in state.bans().filter(|ban| !ban.has_expired(now)) {
         if let Some(cidr) = ban.spec.cidrs.iter().find(|cidr| cidr.network().parts().1 == 0) {
             let name = &ban.metadata.name;
             let message =
                 format!("Ban {name} refuses every client of its address family; lift it with `guideway unban {cidr}`");
-            add(Key::Cluster, Problem::degraded("AllClientsBanned", message));
+            let problem = Problem::degraded("AllClientsBanned", message);
+            add(Key::Cluster, None, problem, ban.metadata.creation_timestamp);
         }
     }
     for certificate in state.acme_certificates() {
         if let Some(failure) = certificate.failure() {
             let problem = Problem::degraded("ACMERenewalFailing", format!("{}: {failure}", certificate.key()));
-            add(namespace(state, &certificate.metadata.namespace), problem);
+            let renewable = certificate.status.conditions.iter().find(|one| one.message == failure);
+            let since = renewable.map(|condition| condition.last_transition_time);
+            add(
+                namespace(state, &certificate.metadata.namespace),
+                Some(certificate.key()),
+                problem,
+                since,
+            );
         }
     }
     all
+}
+
+/// The start of a route's problem, from the condition or the object that shows it.
+fn route_problem_start(state: &State, key: &ObjectKey, reason: &str) -> Option<Timestamp> {
+    match reason {
+        "NoWriter" | "WritersDiffer" | "WriterFailsCheck" => return Some(state.writer_of_route(key)?.1.since),
+        "CertificateExpired" | "CertificateMismatch" => return certificates::start(state, key, reason),
+        _ => {}
+    }
+    let conditions = state
+        .route(key)?
+        .status
+        .parents
+        .iter()
+        .flat_map(|parent| &parent.conditions);
+    let own = conditions.clone().find(|condition| condition.reason == reason);
+    let is_failed = |condition: &&Condition| {
+        condition.status == ConditionStatus::False && [HEALTHY, ACCEPTED].contains(&&*condition.condition_type)
+    };
+    let condition = own.or_else(|| conditions.clone().find(is_failed));
+    condition
+        .map(|condition| condition.last_transition_time)
+        .or_else(|| last_written(state, key))
+}
+
+/// When a user last wrote an object.
+pub(super) fn last_written(state: &State, key: &ObjectKey) -> Option<Timestamp> {
+    let meta = state.get(key)?.meta();
+    let times = meta.managed_fields.iter().filter_map(|entry| entry.time);
+    times.chain(meta.creation_timestamp).max()
 }
 
 /// Why an object is not in force as it is written. For a Gateway or ListenerSet, each reason names a listener.
@@ -126,7 +212,7 @@ pub(super) fn routes<'a>(state: &'a State, namespace: Option<&'a str>) -> impl I
 
 /// The problems of a deleted namespace belong to the cluster.
 fn namespace(state: &State, name: &str) -> Key {
-    match guideway_status::view::StateView::namespace(state, name) {
+    match StateView::namespace(state, name) {
         Some(_) => Key::Namespace(name.to_owned()),
         None => Key::Cluster,
     }

@@ -42,6 +42,11 @@ impl Batch {
         self.before.iter().map(|(key, before)| (key, before.as_ref()))
     }
 
+    /// The previous version of an object that was modified.
+    pub(super) fn original(&self, key: &ObjectKey) -> Option<&Object> {
+        self.before.get(key)?.as_ref()
+    }
+
     /// Merges the already reconciled batch of another command in the same proposal.
     pub(super) fn absorb(&mut self, mut other: Batch) {
         for key in other.order {

@@ -33,7 +33,7 @@ impl State {
                 action: Action::between(before, after)?,
                 key: key.clone(),
                 before: before.cloned().map(subresources::with_fresh_status),
-                addresses: self.addresses_to_remember(before.filter(|_| after.is_none())),
+                addresses: self.addresses_to_remember(before, after),
             })
         });
         let changes: Vec<ObjectChange> = changes.collect();

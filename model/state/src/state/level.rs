@@ -7,11 +7,10 @@
 use std::sync::Arc;
 
 use guideway_plan::node::NodeInfo;
-use guideway_resources::level;
 use guideway_resources::object::Object;
 use guideway_resources::quota::RuntimeMeasure;
-use guideway_resources::resource::{ActiveHealthCheck, ActiveHealthCheckType, AddressSharing, DrainAffinity};
 use guideway_resources::settings::ForwardingMode;
+use guideway_resources::{fields, level};
 
 use super::State;
 use super::batch::Batch;
@@ -134,6 +133,10 @@ impl State {
         match command {
             Command::Finalize { level } => self.check_finalize(*level),
             Command::Authored { command, .. } if self.level >= State::HISTORY => self.check_level(command),
+            // This spares encoding the objects.
+            Command::Create { .. } | Command::Replace { .. } | Command::Mirror(_) if self.level >= State::LEVEL => {
+                Ok(())
+            }
             Command::Together(commands) => commands.iter().enumerate().try_for_each(|(place, command)| {
                 self.check_level(command).map_err(|refusal| Refusal::Together {
                     place,
@@ -269,79 +272,15 @@ impl Command {
 
 /// The lowest cluster level whose binaries store this object without dropping or ignoring a field.
 fn object_level(object: &Object) -> u32 {
+    // The table of fields has neither a status nor the keys of a map.
     match object {
-        Object::Drain(drain) if drain.spec.close_idle_after.is_some() || drain.spec.affinity == DrainAffinity::Keep => {
-            level::GENTLE_DRAINS
-        }
-        _ if active_check(object, ActiveHealthCheckType::NTP).is_some() => level::UDP_EJECTION,
-        _ if galera_check(object).is_some_and(|check| check.tls.is_some()) => State::WRITER_GROUPS,
-        Object::Backend(backend) if backend.spec.single_writer.is_some() => State::SINGLE_WRITER,
-        _ if galera_check(object).is_some() => State::SINGLE_WRITER,
-        Object::Backend(backend) if backend.spec.has_endpoint_settings() => level::ENDPOINT_SETTINGS,
-        Object::BackendTrafficPolicy(policy)
-            if policy.spec.timeout.tcp.retry_timeout.is_some()
-                || (policy.spec.health_check.iter()).any(|health| health.has_endpoint_settings()) =>
-        {
-            level::ENDPOINT_SETTINGS
-        }
-        _ if has_connection_settings(object) => level::CONNECTION_SETTINGS,
-        Object::ClientTrafficPolicy(policy)
-            if policy.spec.port_range.is_some_and(|range| range.ports().len() > 10_000) =>
-        {
-            State::LONG_PORT_RANGES
-        }
-        _ if has_extended_check(object) => State::EXTENDED_CHECKS,
-        _ if has_quic(object) => State::QUIC,
-        _ if has_imported_setting(object) => State::IMPORTED_SETTINGS,
-        Object::ClientTrafficPolicy(policy) if policy.spec.connection.has_cluster_scope() => State::CLUSTER_LIMITS,
-        Object::BackendTrafficPolicy(policy) if policy.spec.has_cluster_scope() => State::CLUSTER_LIMITS,
-        Object::ClientTrafficPolicy(policy) if policy.spec.port_range.is_some() => State::PORT_RANGES,
-        Object::ClientTrafficPolicy(policy) if policy.spec.tls.start_tls.is_some() => State::START_TLS,
-        Object::ClientTrafficPolicy(policy) if !policy.spec.tls.alpn_protocols.is_empty() => State::ENFORCED_SETTINGS,
-        Object::BackendTrafficPolicy(policy) if policy.spec.forwarding.preserve_client_address => {
-            State::AUTO_FORWARDING
-        }
-        Object::BackendTrafficPolicy(policy) if policy.spec.forwarding.mode == ForwardingMode::Auto => {
-            State::AUTO_FORWARDING
-        }
-        Object::IpAddressPool(pool) if pool.spec.placement.is_some() || pool.spec.hook.is_some() => {
-            State::ADDRESS_PLACEMENT
-        }
         Object::FloatingAddress(address) if address.status.placement.is_some() || address.status.hook.is_some() => {
             State::ADDRESS_PLACEMENT
         }
-        Object::IpAddressPool(pool) if pool.spec.withdraw_when_down => State::BGP_STATE,
-        Object::KubernetesSource(source) if source.spec.services_without_class || source.spec.disconnect => {
-            State::METALLB_MIGRATION
-        }
-        Object::IpAddressPool(pool) if pool.spec.default_forwarding_mode != ForwardingMode::Proxy => {
-            State::AUTO_FORWARDING
-        }
-        Object::BackendTrafficPolicy(policy) if policy.spec.forwarding.mode != ForwardingMode::Proxy => {
-            State::KERNEL_FORWARDING
-        }
-        Object::Backend(backend) if backend.spec.sets_standby() => State::BALANCING,
-        Object::BackendTrafficPolicy(policy) if policy.spec.sets_balancing() => State::BALANCING,
-        Object::ExposurePolicy(policy)
-            if policy.spec.endpoint_addresses.is_some() || policy.spec.forwarding_modes.is_some() =>
-        {
-            State::TENANT_ISOLATION
-        }
-        Object::IpAddressPool(pool) if pool.spec.sharing != AddressSharing::AllNamespaces => State::TENANT_ISOLATION,
         Object::ResourceQuota(quota) if quota.runtime_limit(RuntimeMeasure::Addresses).is_some() => {
             State::TENANT_ISOLATION
         }
-        _ => object.kind().level(),
-    }
-}
-
-fn has_connection_settings(object: &Object) -> bool {
-    match object {
-        Object::ClientTrafficPolicy(policy) => {
-            !policy.spec.connection.accept_limits.is_empty() || policy.spec.tls.sets_parameters()
-        }
-        Object::BackendTrafficPolicy(policy) => policy.spec.has_connection_settings(),
-        _ => false,
+        _ => fields::level_of(object),
     }
 }
 
@@ -351,57 +290,5 @@ fn mirrored_level(object: &Object) -> u32 {
     match object {
         Object::Gateway(_) | Object::ListenerSet(_) => object.kind().level(),
         _ => object_level(object),
-    }
-}
-
-fn has_quic(object: &Object) -> bool {
-    match object {
-        Object::Gateway(gateway) => gateway.spec.listeners.iter().any(|listener| listener.is_quic()),
-        Object::ListenerSet(set) => set.spec.listeners.iter().any(|listener| listener.is_quic()),
-        _ => has_quic_affinity(object),
-    }
-}
-
-fn has_quic_affinity(object: &Object) -> bool {
-    matches!(object, Object::BackendTrafficPolicy(policy) if policy.spec.affinity.quic_settings().is_some())
-}
-
-fn galera_check(object: &Object) -> Option<&ActiveHealthCheck> {
-    active_check(object, ActiveHealthCheckType::Galera)
-}
-
-fn active_check(object: &Object, of_type: ActiveHealthCheckType) -> Option<&ActiveHealthCheck> {
-    let health = match object {
-        Object::Backend(backend) => backend.spec.health_check.as_ref(),
-        Object::BackendTrafficPolicy(policy) => policy.spec.health_check.as_ref(),
-        _ => None,
-    };
-    let active = health.and_then(|health| health.active.as_ref());
-    active.filter(|active| active.check_type == of_type)
-}
-
-fn has_extended_check(object: &Object) -> bool {
-    match object {
-        Object::Backend(backend) => backend.spec.is_extended(),
-        Object::BackendTrafficPolicy(policy) => policy.spec.health_check.iter().any(|health| health.is_extended()),
-        _ => false,
-    }
-}
-
-fn has_imported_setting(object: &Object) -> bool {
-    match object {
-        Object::Backend(backend) => {
-            backend.spec.standby.overflow || backend.spec.endpoints.iter().any(|endpoint| endpoint.quorum.is_some())
-        }
-        Object::BackendTrafficPolicy(policy) => {
-            let mut affinity = policy.spec.affinity.client_ip.iter();
-            affinity.any(|client| client.ipv4_prefix_length == 0 || client.ipv6_prefix_length == 0)
-        }
-        Object::ClientTrafficPolicy(policy) => {
-            policy.spec.tls.plaintext_hostname.is_some()
-                || policy.spec.proxy_protocol.iter().any(|proxy| proxy.ignore_untrusted)
-        }
-        Object::IpAddressPool(pool) => pool.spec.priority.is_some(),
-        _ => false,
     }
 }

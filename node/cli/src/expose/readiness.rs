@@ -1,7 +1,6 @@
 //! Decides when an exposed service serves: its listener is bound, its table is active, an endpoint has passed a
 //! probe, and its forwarding mode is decided.
 
-use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use guideway_client::addresses::GROUP;
@@ -10,7 +9,7 @@ use guideway_client::{Client, RequestError};
 use guideway_model::resource::WriterStatus;
 use serde_json::Value;
 
-use super::ExposeArgs;
+use super::{ExposeArgs, Written};
 use crate::wait::{self, Progress, WaitError, condition, message};
 use crate::{manifest, survival};
 
@@ -45,35 +44,29 @@ pub(super) fn reference(object: &Value) -> String {
     format!("{kind}/{}", object["metadata"]["name"].as_str().unwrap_or_default())
 }
 
-/// The message of a failed condition that waiting will not fix.
-pub(super) fn rejection(object: &Value, awaits_certificate: bool) -> Option<String> {
-    let status = &object["status"];
-    // A listener's message is more specific than its Gateway's.
-    let parts = ["listeners", "parents", "ancestors"].map(|field| status[field].as_array());
-    let parts = parts.into_iter().flatten().flatten().chain([status]);
-    let refused = parts.map(|part| condition(part, "Accepted")).find(|accepted| {
-        accepted["status"] == "False" && !(awaits_certificate && accepted["reason"] == "ListenersNotValid")
-    });
-    let unassigned = Some(condition(status, "Programmed")).filter(|found| found["reason"] == "AddressNotAssigned");
-    Some(format!("{}: {}", reference(object), message(refused.or(unassigned)?)))
-}
-
 /// Waits until the service serves.
-pub(super) async fn serving(client: &Client, args: &ExposeArgs) -> Result<Serving, WaitError> {
+pub(super) async fn serving(client: &Client, args: &ExposeArgs, written: &Written) -> Result<Serving, WaitError> {
     let began = Instant::now();
-    wait::until(Some(args.timeout), || poll(client, args, began)).await
+    wait::until(Some(args.timeout), || poll(client, args, written, began)).await
 }
 
-async fn poll(client: &Client, args: &ExposeArgs, began: Instant) -> Result<Progress<Serving>, RequestError> {
+async fn poll(
+    client: &Client,
+    args: &ExposeArgs,
+    written: &Written,
+    began: Instant,
+) -> Result<Progress<Serving>, RequestError> {
+    let path = |kind| manifest::path(written.object(kind).unwrap_or(&Value::Null));
+    let kind = written.route_kind();
     // The remaining first health checks and the forwarding mode are optional, so they get only half of the timeout.
     let is_early = began.elapsed() < args.timeout / 2;
-    let gateway = client.get(&manifest::path(&args.gateway())).await?;
+    let gateway = client.get(&path("Gateway")).await?;
     let programmed = condition(&gateway["status"], "Programmed");
     if programmed["status"] != "True" {
         let state = format!("{}: {}", reference(&gateway), message(programmed));
         return Ok(Progress::Pending(state));
     }
-    let backend = client.get(&manifest::path(&args.backend())).await?;
+    let backend = client.get(&path("Backend")).await?;
     let resolved = condition(&backend["status"], "ResolvedRefs");
     let unresolved = format!("{}: {}", reference(&backend), message(resolved));
     let writer: Option<WriterStatus> = serde_json::from_value(backend["status"]["writer"].clone()).unwrap_or_default();
@@ -83,7 +76,7 @@ async fn poll(client: &Client, args: &ExposeArgs, began: Instant) -> Result<Prog
             reference(&backend)
         )));
     }
-    let pools = of_route(client, args, "pools").await?;
+    let pools = of_route(client, args, kind, "pools").await?;
     if pools.is_empty() || pools.iter().any(|pool| !pool["status"]["preparedGeneration"].is_null()) {
         return Ok(Progress::Pending(
             "waiting for the nodes to activate the new table".to_owned(),
@@ -99,7 +92,7 @@ async fn poll(client: &Client, args: &ExposeArgs, began: Instant) -> Result<Prog
     }
     let mut warnings = Vec::new();
     if backend["spec"]["healthCheck"]["active"].is_object() {
-        let probes = probes(client, args).await?;
+        let probes = probes(client, args, kind).await?;
         if probes.passed == 0 && probes.unknown == 0 && !probes.failures.is_empty() {
             let first = probes
                 .failures
@@ -117,12 +110,12 @@ async fn poll(client: &Client, args: &ExposeArgs, began: Instant) -> Result<Prog
         }
         warnings = probes.failures;
     }
-    let route = client.get(&manifest::path(&args.route(args.protocol()))).await?;
+    let route = client.get(&path(kind)).await?;
     if let Some(step) = survival::pending_step(&route).filter(|_| is_early) {
         return Ok(Progress::Pending(step.to_owned()));
     }
     warnings.extend((resolved["status"] == "False").then_some(unresolved));
-    let addresses = args.ports.iter().flat_map(|port| addresses(&gateway, *port)).collect();
+    let addresses = guideway_expose::addresses(&gateway);
     Ok(Progress::Done(Serving {
         addresses,
         warnings,
@@ -131,17 +124,16 @@ async fn poll(client: &Client, args: &ExposeArgs, began: Instant) -> Result<Prog
 }
 
 /// The Pools or EndpointHealths of the service's route.
-async fn of_route(client: &Client, args: &ExposeArgs, plural: &str) -> Result<Vec<Value>, RequestError> {
+async fn of_route(client: &Client, args: &ExposeArgs, kind: &str, plural: &str) -> Result<Vec<Value>, RequestError> {
     let path = format!("{GROUP}/namespaces/{}/{plural}", args.namespace);
     let selector = format!("spec.route={}/{}", args.namespace, args.name);
     let mut objects = matching(client, &path, Some(&selector)).await?;
-    let kind = args.protocol().route_kind();
-    objects.retain(|object| object["spec"]["routeKind"] == kind.as_str());
+    objects.retain(|object| object["spec"]["routeKind"] == kind);
     Ok(objects)
 }
 
 /// A new endpoint counts as up before its first probe, so only a probe shows that it works.
-async fn probes(client: &Client, args: &ExposeArgs) -> Result<Probes, RequestError> {
+async fn probes(client: &Client, args: &ExposeArgs, kind: &str) -> Result<Probes, RequestError> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let failure = |health: &Value, cause: &Value| {
         let (endpoint, reason) = (text(&health["spec"]["endpoint"]), text(&cause["reason"]));
@@ -151,7 +143,7 @@ async fn probes(client: &Client, args: &ExposeArgs) -> Result<Probes, RequestErr
         };
         format!("endpoint {endpoint} fails its health check: {reason}{hint}")
     };
-    let healths = of_route(client, args, "endpointhealths").await?;
+    let healths = of_route(client, args, kind, "endpointhealths").await?;
     let (down, up): (Vec<Value>, Vec<Value>) = healths.into_iter().partition(|one| one["status"]["health"] == "Down");
     let mut probes = Probes::default();
     for health in up.iter().take(PROBES_READ) {
@@ -171,16 +163,4 @@ async fn probes(client: &Client, args: &ExposeArgs) -> Result<Probes, RequestErr
         .extend(down.iter().map(|health| failure(health, &health["status"])));
     probes.failures.sort();
     Ok(probes)
-}
-
-/// `*:PORT` if the nodes listen on all their addresses and report none.
-fn addresses(gateway: &Value, port: u16) -> Vec<String> {
-    let listed = gateway["status"]["addresses"].as_array().into_iter().flatten();
-    let ips = listed.filter_map(|address| address["value"].as_str()?.parse::<IpAddr>().ok());
-    let addresses: Vec<String> = ips.map(|ip| SocketAddr::new(ip, port).to_string()).collect();
-    if addresses.is_empty() {
-        vec![format!("*:{port}")]
-    } else {
-        addresses
-    }
 }

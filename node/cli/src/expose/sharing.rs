@@ -3,39 +3,26 @@
 use guideway_client::{Client, addresses};
 use guideway_model::resource::{AddressUserKind, IpAddressPool};
 
-use super::{ExposeArgs, ExposeError, readiness, send};
-use crate::wait::{self, condition};
+use super::{ExposeArgs, ExposeError, Written, request};
+use crate::wait;
 
-/// Each costs a dry run.
+/// Each costs a request.
 const MAX_CANDIDATES: usize = 64;
 
-/// Fails if the cluster would not serve the objects. If it only lacks an address, names one on which the ports are free.
-pub(super) async fn check_or_share(client: &Client, args: &mut ExposeArgs) -> Result<(), ExposeError> {
-    let Some((mut problem, lacks_address)) = rejection(client, args).await? else {
-        return Ok(());
-    };
-    if lacks_address && args.addresses.is_empty() {
+/// Writes a service that was rejected with `problem` to an address on which its ports are free, if an address is all that it lacked.
+pub(super) async fn share(client: &Client, args: &ExposeArgs, mut problem: String) -> Result<Written, ExposeError> {
+    if problem.ends_with("(AddressNotAssigned)") && args.addresses.is_empty() {
+        let mut args = args.clone();
         for address in candidates(client).await {
             args.addresses = vec![address.clone()];
-            if rejection(client, args).await.is_ok_and(|rejection| rejection.is_none()) {
+            if request::send(client, &args, true).await.is_ok() {
                 wait::report(&format!("no address is free, so this service shares {address}"));
-                return Ok(());
+                return request::send(client, &args, false).await;
             }
         }
         problem += "\nNo address in use can be shared on this port. Choose another --port, name an --address, or run `guideway pool add`.";
     }
     Err(ExposeError::Rejected { problem })
-}
-
-/// The first problem of a dry run, and whether the Gateway got no address.
-async fn rejection(client: &Client, args: &ExposeArgs) -> Result<Option<(String, bool)>, ExposeError> {
-    let tried = send(client, args, true).await?;
-    let mut objects = tried.objects.iter().map(|(_, object)| object);
-    let lacks_address =
-        (objects.clone()).any(|object| condition(&object["status"], "Programmed")["reason"] == "AddressNotAssigned");
-    Ok(objects
-        .find_map(|object| readiness::rejection(object, args.acme))
-        .map(|problem| (problem, lacks_address)))
 }
 
 /// The addresses that Gateways and the API have from pools with `autoAssign`; none if the user may not list them.

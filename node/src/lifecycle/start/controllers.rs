@@ -76,6 +76,7 @@ pub(super) fn start(
     };
     workers.running.spawn(draining.run(workers.stop.subscribe()));
     start_backups(startup, member);
+    (startup.workers).spawn(planes.data_path.clone().time_host_problems(consensus.clone()));
     (startup.workers).spawn(acme::run(consensus.clone(), startup.config.acme.clone()));
     start_health_checks(startup, telemetry, member, planes);
 }

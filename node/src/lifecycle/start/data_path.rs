@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use guideway_config::{AccessLogTarget, Config};
 use guideway_consensus::Consensus;
-use guideway_dataplane::plane::handover::Import;
+use guideway_dataplane::plane::upgrade::Import;
 use guideway_dataplane::{AccessLogSink, DataPlane};
 use guideway_model::{Incarnation, NodeId};
 use tokio::sync::watch;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use guideway_dataplane::plane::handover::Import;
+use guideway_dataplane::plane::upgrade::Import;
 use guideway_model::state::Applied;
 use tokio::sync::watch;
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// The versions of these messages, of the data plane's parts and of the floating addresses' section.
 pub(super) const FORMATS: [u32; 3] = [
     1,
-    guideway_dataplane::plane::handover::FORMAT,
+    guideway_dataplane::plane::upgrade::FORMAT,
     guideway_vip::HANDOVER_FORMAT,
 ];
 

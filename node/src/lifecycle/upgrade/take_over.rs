@@ -11,7 +11,7 @@ use std::time::Duration;
 use guideway_admin::node_info::VERSION;
 use guideway_config::Config;
 use guideway_consensus::{Consensus, CredentialsError, identity_summary};
-use guideway_dataplane::plane::handover::{Import, ImportError};
+use guideway_dataplane::plane::upgrade::{Import, ImportError};
 use guideway_model::{Incarnation, State};
 use guideway_system::channel::{Channel, Frame};
 use guideway_vip::Handover;
@@ -33,7 +33,7 @@ pub enum TakeOverError {
     Channel(#[from] io::Error),
     /// The two binaries hand over in different formats.
     #[error(
-        "version {VERSION} reads the handover formats {FORMATS:?}, but the running node writes {0:?}, so one of them is too \
+        "version {VERSION} reads the upgrade formats {FORMATS:?}, but the running node writes {0:?}, so one of them is too \
          old; restart the node to change the binary"
     )]
     Formats(Vec<u32>),

@@ -50,10 +50,10 @@ impl Address {
         let is_isolated = context.now >= self.acknowledged.max(context.witness.unwrap_or_default()) + SILENCE;
         let loses = |rival: Conflict| rival.mac < context.mac || rival.last >= rival.first + RIVALRY;
         // After a handover the previous owner lingers, and would let go even if this node yielded. A real rival answers the next probe.
-        let is_handover = !matches!(tenure.reason, MoveReason::Assigned | MoveReason::OwnerLost);
+        let is_planned_move = !matches!(tenure.reason, MoveReason::Assigned | MoveReason::OwnerLost);
         let rival = self
             .conflict
-            .filter(|rival| !is_handover || rival.last >= since + SLOW_PROBE);
+            .filter(|rival| !is_planned_move || rival.last >= since + SLOW_PROBE);
         is_isolated || rival.is_some_and(loses)
     }
 }

@@ -107,9 +107,10 @@ impl State {
             (Some(Object::Gateway(old)), Some(Object::Gateway(new))) if old.spec.addresses == new.spec.addresses => was,
             (_, Some(Object::Gateway(gateway))) => {
                 let holds = self.addresses_of_user(key).next().is_some();
+                let returns = before.is_some() && !self.remembered_addresses(key).is_empty();
                 let is_open = |address: &GatewayAddress| address.value.is_none();
                 let asks = match gateway.spec.addresses.as_slice() {
-                    [] => before.is_none() || was || holds,
+                    [] => before.is_none() || was || holds || returns,
                     addresses => addresses.iter().any(is_open),
                 };
                 asks && (holds || self.candidate_pools(key, None).is_ok())
@@ -125,7 +126,10 @@ impl State {
 
     /// Returns whether an address was released.
     fn release_unrequested(&mut self, batch: &mut Batch, user: &ObjectKey, events: &mut Events) -> bool {
-        let kept = self.match_requests(user).kept;
+        let mut kept = self.match_requests(user).kept;
+        if let Some(restored) = self.restored_addresses(batch, user) {
+            kept.retain(|address| restored.contains(address));
+        }
         let held = self.addresses_of_user(user);
         let released: Vec<IpAddr> = held.filter(|address| !kept.contains(address)).collect();
         for address in &released {

@@ -7,11 +7,12 @@ use guideway_resources::kind::Kind;
 use guideway_resources::level;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
-use guideway_resources::resource::{AddressUserKind, Listener};
+use guideway_resources::resource::{AddressUserKind, GatewayAddress, Listener};
 use guideway_status::owner::Owner;
 use guideway_status::view::StateView;
 
 use crate::state::State;
+use crate::state::batch::Batch;
 
 /// What a listener takes of its address.
 struct PortUse<'a> {
@@ -83,10 +84,16 @@ impl State {
         }))
     }
 
-    /// The floating addresses of a deleted object, for the history.
-    pub(in crate::state) fn addresses_to_remember(&self, deleted: Option<&Object>) -> Vec<IpAddr> {
-        match deleted {
-            Some(Object::Gateway(gateway)) if self.level >= level::SHARED_ADDRESSES => {
+    /// The floating addresses that a Gateway had before it was deleted or its `spec.addresses` changed, for the history.
+    pub(in crate::state) fn addresses_to_remember(
+        &self,
+        before: Option<&Object>,
+        after: Option<&Object>,
+    ) -> Vec<IpAddr> {
+        match before {
+            Some(Object::Gateway(gateway))
+                if self.level >= level::SHARED_ADDRESSES && requested(before) != requested(after) =>
+            {
                 let addresses = gateway
                     .status
                     .addresses
@@ -100,13 +107,36 @@ impl State {
         }
     }
 
-    /// The addresses that a Gateway of this name had when it was last deleted,.
+    /// The addresses that a Gateway of this name had when it last had the same `spec.addresses`.
     pub(super) fn remembered_addresses(&self, user: &ObjectKey) -> &[IpAddr] {
         if self.level < level::SHARED_ADDRESSES || user.kind != Kind::Gateway {
             return &[];
         }
         let revisions = self.history.revisions().rev();
         let mut changes = revisions.filter_map(|revision| revision.changes.get(revision.position_of(user)?));
-        (changes.find(|change| !change.addresses.is_empty())).map_or(&[], |change| &change.addresses)
+        let now = requested(self.get(user));
+        (changes.find(|change| !change.addresses.is_empty() && requested(change.before.as_ref()) == now))
+            .map_or(&[], |change| &change.addresses)
+    }
+
+    /// The addresses to which a Gateway returns because a batch has undone an edit of its `spec.addresses`; none unless all are available.
+    pub(super) fn restored_addresses(&self, batch: &Batch, user: &ObjectKey) -> Option<&[IpAddr]> {
+        let before = batch.original(user)?;
+        if requested(Some(before)) == requested(self.get(user)) {
+            return None;
+        }
+        let is_available = |address: &IpAddr| {
+            self.address_pool_of(*address).is_some()
+                && (!self.index.allocations.all.contains(address) || self.has_free_ports(user, *address))
+        };
+        Some(self.remembered_addresses(user)).filter(|all| !all.is_empty() && all.iter().all(is_available))
+    }
+}
+
+/// `spec.addresses` of a Gateway.
+fn requested(object: Option<&Object>) -> Option<&[GatewayAddress]> {
+    match object? {
+        Object::Gateway(gateway) => Some(&gateway.spec.addresses),
+        _ => None,
     }
 }

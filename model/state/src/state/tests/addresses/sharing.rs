@@ -73,3 +73,27 @@ fn restored_gateway_gets_its_address_if_its_ports_are_free() {
         assert_eq!(address_of(&mut world, "db", json!([tcp("main", 80)])), expected);
     }
 }
+
+#[test]
+fn undoing_an_edit_of_the_addresses_restores_the_assigned_one() {
+    for edited in ["203.0.113.3", "198.51.100.1"] {
+        let mut world = World::new();
+        world.create(pool("p", json!({"addresses": ["203.0.113.1-203.0.113.3"]})));
+        address_of(&mut world, "first", json!([tcp("main", 80)]));
+        assert_eq!(address_of(&mut world, "db", json!([tcp("main", 80)])), "203.0.113.2");
+        world.apply(deletion(Kind::Gateway, "default", "first"));
+        for addresses in [json!([{"value": edited}]), json!([])] {
+            let mut db = gateway("db", json!([tcp("main", 80)]));
+            db["spec"]["addresses"] = addresses;
+            world.apply(Command::Authored {
+                author: Author {
+                    user: "admin".to_owned(),
+                    impersonator: None,
+                },
+                rollback_to: None,
+                command: Box::new(crate::fixture::replacement(db)),
+            });
+        }
+        assert_eq!(held(&world, Kind::Gateway, "db"), ["203.0.113.2"], "after {edited}");
+    }
+}

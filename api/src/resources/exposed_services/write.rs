@@ -1,0 +1,260 @@
+//! Creates, changes and deletes a service, each as one ChangeSet with the caller's permissions.
+
+use axum::body::Body;
+use axum::http::{HeaderMap, Response, StatusCode};
+use guideway_expose::{APPLY_MANAGER, Error, KINDS, MANAGER, Plan, Spec};
+use guideway_model::object::FieldValidation;
+use guideway_model::outcome::{Cause, CauseReason};
+use guideway_model::{Kind, ObjectKey, State};
+use serde_json::{Value, json};
+
+use super::{encode, own_objects, readable, status};
+use crate::context::Server;
+use crate::http::blocking::blocking;
+use crate::http::body::Payload;
+use crate::http::query::{Freshness, Parameters, WriteParameters};
+use crate::http::response;
+use crate::http::status::Status;
+use crate::request::target::Target;
+use crate::resources::change_sets::{self, Set};
+use crate::resources::create_only::Received;
+use crate::resources::types::RawObject;
+use crate::resources::types::change_set::{ApplyResult, ChangeSetSpec, ChangeSetStatus};
+use crate::resources::types::exposed_service::ServiceStatus;
+use crate::rest::delete::DeleteOptions;
+use crate::rest::patch::{APPLY_PATCH, MAX_ATTEMPTS, MERGE_PATCH};
+
+/// A request's target and options.
+struct Writer<'a> {
+    server: &'a Server,
+    target: &'a Target,
+    name: &'a str,
+    parameters: WriteParameters,
+    confirm_within: Option<&'a str>,
+}
+
+/// Handles `POST`, which needs a new name, and `PATCH`, which creates or changes.
+pub(super) async fn write(
+    server: &Server,
+    target: &Target,
+    (parameters, headers): (&Parameters, &HeaderMap),
+    payload: &Payload,
+) -> Result<Response<Body>, Status> {
+    let mut received = receive(target, payload)?;
+    let writer = Writer::new(server, target, &received.name, parameters, headers)?;
+    let key = ObjectKey {
+        name: received.name.clone(),
+        ..target.key(Kind::Gateway)
+    };
+    let _guard = server.lock_object(&key).await;
+    for _ in 0..MAX_ATTEMPTS {
+        let state = server.state(Freshness::Linearizable).await?;
+        let mut stored = readable(&state, target, own_objects(&state, target, writer.name))?;
+        let is_new = guideway_expose::describe(writer.name, &stored).is_none();
+        if !is_new && target.name.is_none() {
+            return Err(Status::already_exists(&target.resource, writer.name));
+        }
+        let plan = writer.plan(&state, &received, stored.clone()).await?;
+        let (change, warnings) = match writer.apply(&plan, &stored).await {
+            Err(status) if status.is_conflict() && !status.is_field_conflict() => continue,
+            result => result?.map_err(Status::collision)?,
+        };
+        for applied in &change.objects {
+            let same = |one: &Value| {
+                ["/kind", "/metadata/name"]
+                    .iter()
+                    .all(|path| one.pointer(path) == applied.object.0.pointer(path))
+            };
+            stored.retain(|object| !same(object));
+            stored.extend((applied.result != ApplyResult::Deleted).then(|| applied.object.0.clone()));
+        }
+        let status = writer.status(plan, change, &stored);
+        let service = encode(target, writer.name, &stored, status).unwrap_or_default();
+        received.warnings.extend(warnings);
+        let code = if is_new { StatusCode::CREATED } else { StatusCode::OK };
+        return Ok(respond(target, code, service, &received.warnings));
+    }
+    Err(Status::too_many_requests(format!(
+        "the service was modified concurrently {MAX_ATTEMPTS} times; nothing was written, try again"
+    )))
+}
+
+/// Handles `DELETE`.
+pub(super) async fn delete(
+    server: &Server,
+    target: &Target,
+    (parameters, headers): (&Parameters, &HeaderMap),
+    payload: &Payload,
+) -> Result<Response<Body>, Status> {
+    let options = DeleteOptions::read(parameters, payload)?;
+    if options.preconditions.version.is_some() || options.preconditions.uid.is_some() {
+        return Err(Status::bad_request(
+            "preconditions: an ExposedService is not stored; omit them",
+        ));
+    }
+    let mut writer = Writer::new(server, target, target.name(), parameters, headers)?;
+    writer.parameters.dry_run = options.dry_run;
+    let state = server.state(Freshness::Linearizable).await?;
+    let stored = readable(&state, target, own_objects(&state, target, writer.name))?;
+    if stored.is_empty() {
+        return Err(Status::not_found(&target.resource, writer.name));
+    }
+    let spec = ChangeSetSpec {
+        deletions: json!(stored),
+        ..ChangeSetSpec::default()
+    };
+    let (change, warnings) = writer.submit(spec, options.dry_run).await?;
+    let status = ServiceStatus {
+        change: Some(change),
+        ..ServiceStatus::default()
+    };
+    // A service whose Gateway is gone has no settings to show.
+    let service =
+        encode(target, writer.name, &stored, status).unwrap_or_else(|| json!({"metadata": {"name": writer.name}}));
+    Ok(respond(target, StatusCode::OK, service, &warnings))
+}
+
+/// A misspelt field is an error, because the service would lack its setting.
+fn receive<'a>(target: &'a Target, payload: &Payload) -> Result<Received<'a>, Status> {
+    let strict = FieldValidation::Strict;
+    let body = match payload.media_type() {
+        MERGE_PATCH => payload.patch(strict, &mut Vec::new())?,
+        APPLY_PATCH => payload.applied(strict, &mut Vec::new())?,
+        _ => payload.object(strict, &mut Vec::new())?,
+    };
+    let mut received = Received::of::<Spec>(target, strict, body, Vec::new())?;
+    for field in ["labels", "annotations", "resourceVersion"] {
+        if received.body["metadata"].get(field).is_some() {
+            (received.warnings).push(format!(
+                "metadata.{field}: has no effect, because an ExposedService is not stored"
+            ));
+        }
+    }
+    Ok(received)
+}
+
+fn respond(target: &Target, code: StatusCode, service: Value, warnings: &[String]) -> Response<Body> {
+    let mut response = response::json(code, &target.view.one(target, service));
+    response::warn(&mut response, warnings);
+    response
+}
+
+impl<'a> Writer<'a> {
+    fn new(
+        server: &'a Server,
+        target: &'a Target,
+        name: &'a str,
+        parameters: &'a Parameters,
+        headers: &HeaderMap,
+    ) -> Result<Writer<'a>, Status> {
+        Ok(Writer {
+            server,
+            target,
+            name,
+            confirm_within: parameters.get("confirmWithin"),
+            parameters: WriteParameters {
+                // Every client has this manager, so that each can update what another has created.
+                field_manager: Some(MANAGER.to_owned()),
+                fields: FieldValidation::Strict,
+                ..parameters.write(headers)?
+            },
+        })
+    }
+
+    /// Plans a request against the service's objects, and those of other owners whose names it may need.
+    async fn plan(&self, state: &State, received: &Received<'_>, mut stored: Vec<Value>) -> Result<Plan, Status> {
+        let all = KINDS
+            .into_iter()
+            .flat_map(|kind| state.list(kind, self.target.namespace.as_deref(), None));
+        for object in all.filter(|object| guideway_expose::may_belong(self.name, &object.meta().name)) {
+            let meta = object.meta();
+            if meta
+                .labels
+                .get(guideway_expose::LABEL)
+                .is_none_or(|label| label != self.name)
+            {
+                stored.push(json!({"kind": object.kind().info().name, "metadata": {"name": meta.name}}));
+            }
+        }
+        let (namespace, name) = (self.target.namespace.clone().unwrap_or_default(), self.name.to_owned());
+        let spec = received.body["spec"].clone();
+        let plan = blocking(move || guideway_expose::plan(&namespace, &name, &spec, &stored)).await?;
+        plan.map_err(|error| match error {
+            Error::Invalid { field, rule } => received.invalid(vec![Cause {
+                field,
+                reason: CauseReason::FieldValueInvalid,
+                message: rule,
+            }]),
+            other => Status::collision(other.to_string()),
+        })
+    }
+
+    /// Tries a plan, and applies it unless the cluster would not serve its objects. The inner error says why it would not.
+    async fn apply(
+        &self,
+        plan: &Plan,
+        stored: &[Value],
+    ) -> Result<Result<(ChangeSetStatus, Vec<String>), String>, Status> {
+        let mut objects = json!(plan.objects);
+        // The plan has the stored endpoints, so it must not undo a change that another node has made to them since.
+        if let Some(backend) = stored
+            .iter()
+            .find(|one| one["kind"] == "Backend" && one["metadata"]["name"] == self.name)
+        {
+            objects[0]["metadata"]["resourceVersion"] = backend["metadata"]["resourceVersion"].clone();
+        }
+        let spec = || ChangeSetSpec {
+            objects: objects.clone(),
+            deletions: json!(plan.deletions),
+            force_managers: json!(plan.is_exported.then_some([APPLY_MANAGER])),
+            ..ChangeSetSpec::default()
+        };
+        let tried = self.submit(spec(), true).await;
+        if !self.parameters.dry_run {
+            self.target.caller.clear_audited();
+        }
+        let (change, warnings) = tried?;
+        Ok(
+            match guideway_expose::rejection(change.objects.iter().map(|applied| &applied.object.0)) {
+                Some(problem) => Err(problem),
+                None if self.parameters.dry_run => Ok((change, warnings)),
+                None => Ok(self.submit(spec(), false).await?),
+            },
+        )
+    }
+
+    async fn submit(&self, mut spec: ChangeSetSpec, dry_run: bool) -> Result<(ChangeSetStatus, Vec<String>), Status> {
+        spec.confirm_within = json!(self.confirm_within);
+        let set = Set::read(self.target, spec).map_err(|cause| {
+            Status::bad_request(format!(
+                "{}: {}",
+                cause.field.trim_start_matches("spec."),
+                cause.message
+            ))
+        })?;
+        let parameters = WriteParameters {
+            dry_run,
+            ..self.parameters.clone()
+        };
+        change_sets::submit(self.server, self.target, &parameters, &set.named_by_kind()).await
+    }
+
+    fn status(&self, plan: Plan, change: ChangeSetStatus, objects: &[Value]) -> ServiceStatus {
+        let current = match self.parameters.dry_run {
+            true => ServiceStatus {
+                manifests: plan.objects.into_iter().map(RawObject).collect(),
+                ..ServiceStatus::default()
+            },
+            false => {
+                let state = self.server.cluster.watch().borrow().state.clone();
+                status(&state, self.target, self.name, objects)
+            }
+        };
+        ServiceStatus {
+            change: Some(change),
+            removed_endpoints: plan.removed_endpoints,
+            advice: plan.advice,
+            ..current
+        }
+    }
+}

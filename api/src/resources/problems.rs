@@ -1,0 +1,183 @@
+//! `Problem` of `guideway.dev/v1alpha1`: the model's list, with what only the nodes know. It needs no quorum.
+
+use std::sync::Arc;
+
+use guideway_model::meta::Timestamp;
+use guideway_model::node::NodeView;
+use guideway_model::problems::{self, Entry, Severity};
+use serde_json::Value;
+
+use crate::auth::authorization;
+use crate::context::Server;
+use crate::http::blocking::blocking;
+use crate::http::clock::now;
+use crate::http::query::{Freshness, Parameters};
+use crate::http::status::Status;
+use crate::ports::Staleness;
+use crate::request::selection::Selection;
+use crate::request::target::Target;
+use crate::resources::computed::Listing;
+use crate::resources::nodes::Members;
+use crate::resources::types::problem::{ProblemBody, ProblemObject, ProblemSeverity};
+use crate::resources::types::{self, Metadata};
+
+const FIELDS: &[&str] = &["metadata.namespace", "object.kind", "object.name", "reason", "severity"];
+
+/// Prefix of a `continue` token; the number of problems on earlier pages follows.
+const TOKEN_PREFIX: &str = "problems.";
+
+/// The host problems that keep a node out of Raft. Such a node runs, so it is not lost.
+const OUT_OF_RAFT: [&str; 4] = ["StoreFailed", "DiskFull", "ClockSkew", "PeerPortBlocked"];
+
+/// One page of the selected problems, the worst first. Those of the cluster's own objects are in no namespace.
+pub(crate) async fn find(server: &Server, target: &Target, parameters: &Parameters) -> Result<Listing, Status> {
+    let selection = Selection::read(parameters, FIELDS, server.limits.list_page)?;
+    let skipped = selection.continue_token.as_deref().map_or(Ok(0), decode_token)?;
+    let state = server.state(Freshness::Local).await?;
+    let listed = Arc::clone(&state);
+    let mut all = blocking(move || problems::list(&listed, now().into())).await?;
+    match &target.namespace {
+        Some(namespace) => all.retain(|entry| entry.namespace == *namespace),
+        None => add_those_of_nodes(&mut all, &Members::fetch(server).await),
+    }
+    for (scope, resource) in [
+        ("node", "nodes"),
+        ("address", "floatingaddresses"),
+        ("source", "kubernetessources"),
+        ("drain", "drains"),
+    ] {
+        if !authorization::can_list(&state, &target.caller, resource) {
+            all.retain(|entry| entry.scope != scope);
+        }
+    }
+    all.retain(|entry| selection.matches(|field| vec![value(entry, field)]));
+    all.sort_by_key(|entry| entry.severity);
+    let end = skipped.saturating_add(selection.limit);
+    Ok(Listing {
+        next: (all.len() > end).then(|| format!("{TOKEN_PREFIX}{end}")),
+        items: all
+            .into_iter()
+            .take(end)
+            .skip(skipped)
+            .map(|entry| encode(target, entry))
+            .collect(),
+        warnings: Vec::new(),
+    })
+}
+
+fn add_those_of_nodes(all: &mut Vec<Entry>, members: &Members) {
+    let of_hosts = Vec::from_iter(members.nodes.iter().flat_map(|node| of_host(node, members)));
+    let out_of_raft = || of_hosts.iter().filter(|entry| OUT_OF_RAFT.contains(&&*entry.reason));
+    all.retain(|entry| {
+        entry.reason != "NodeLost" || (members.staleness.is_none() && out_of_raft().all(|own| own.name != entry.name))
+    });
+    let mut first = Vec::new();
+    if let Some(staleness) = &members.staleness {
+        first.push(without_leader(staleness, out_of_raft().next().is_some()));
+        let silent = members
+            .nodes
+            .iter()
+            .filter(|node| !node.record.live)
+            .map(|node| &node.record.facts);
+        first.extend(
+            silent
+                .filter(|node| out_of_raft().all(|own| own.name != node.name))
+                .map(|node| {
+                    let message = format!(
+                        "it does not answer; start it, or check that this node reaches {}",
+                        node.peer_address
+                    );
+                    Entry::of_node(&node.name, "NodeLost", &message, Some(staleness.since.into()))
+                }),
+        );
+    }
+    all.splice(..0, first.into_iter().chain(of_hosts));
+}
+
+fn of_host(node: &NodeView, members: &Members) -> Vec<Entry> {
+    let stats = node.figures.as_ref();
+    let reported = stats.into_iter().flat_map(|stats| &stats.host_problems);
+    let entries = reported.chain(members.silent.get(&node.id)).map(|(reason, message)| {
+        let mut starts = stats.into_iter().flat_map(|stats| &stats.host_problems_since);
+        let since = starts.find(|(own, _)| own == reason).map(|(_, since)| *since);
+        let since = since.or((!node.record.live).then_some(node.record.since));
+        Entry::of_node(&node.record.facts.name, reason, message, since.map(Timestamp::from))
+    });
+    entries.collect()
+}
+
+fn without_leader(staleness: &Staleness, has_host_problem: bool) -> Entry {
+    let (reachable, voters) = (staleness.reachable, staleness.voters);
+    let (reason, cause) = match staleness.reaches_majority() {
+        true => (
+            "NoLeader",
+            "this node has no leader, although the other voters answer it".to_owned(),
+        ),
+        false => (
+            "NoQuorum",
+            format!("this node has no leader, and reaches {reachable} of {voters} voters"),
+        ),
+    };
+    let remedy = match (has_host_problem, staleness.reaches_majority()) {
+        (true, _) => "correct the nodes' host problems first",
+        (false, true) => "check that every node can reach the peer.listen address of every other",
+        (false, false) => {
+            "start the other nodes, or check the network between their peer.listen ports; if they are lost, see `guideway recover --help`"
+        }
+    };
+    let mut entry = Entry::of_cluster(reason, &format!("{cause}; {remedy}"), Some(staleness.since.into()));
+    entry.severity = Severity::Critical;
+    entry
+}
+
+fn value(entry: &Entry, field: &str) -> String {
+    match field {
+        "metadata.namespace" => entry.namespace.clone(),
+        "object.kind" => entry.kind.to_owned(),
+        "object.name" => entry.name.clone(),
+        "reason" => entry.reason.clone(),
+        _ => types::to_json(ProblemSeverity::from(entry.severity))
+            .as_str()
+            .unwrap_or_default()
+            .to_owned(),
+    }
+}
+
+fn decode_token(text: &str) -> Result<usize, Status> {
+    let skipped = text.strip_prefix(TOKEN_PREFIX).and_then(|number| number.parse().ok());
+    skipped.ok_or_else(|| {
+        Status::bad_request(
+            "continue key is not valid: it was not issued by a list of Problems; restart the list without it",
+        )
+    })
+}
+
+fn encode(target: &Target, entry: Entry) -> Value {
+    let revision = entry.revision.map(|number| format!(":{number}")).unwrap_or_default();
+    let name = format!(
+        "{}:{}:{}{revision}",
+        entry.kind.to_lowercase(),
+        entry.name.replace('/', ":"),
+        entry.reason
+    );
+    let metadata = Metadata {
+        uid: format!("problem-{}/{name}", entry.namespace),
+        name,
+        namespace: Some(entry.namespace.clone()).filter(|namespace| !namespace.is_empty()),
+        ..Metadata::default()
+    };
+    let body = ProblemBody {
+        object: ProblemObject {
+            kind: entry.kind,
+            namespace: entry.namespace,
+            name: entry.name,
+        },
+        reason: entry.reason,
+        cause: entry.cause,
+        remedy: entry.remedy,
+        severity: entry.severity.into(),
+        since: entry.since,
+        revision: entry.revision,
+    };
+    types::object(target, metadata, body)
+}

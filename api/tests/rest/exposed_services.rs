@@ -1,0 +1,137 @@
+//! `ExposedService`: one request creates, changes, reads or deletes the objects of a service.
+
+use std::sync::Arc;
+
+use guideway_api::Limits;
+use guideway_identity::ApiToken;
+use serde_json::{Value, json};
+
+use super::client::{Client, Response};
+use super::manifests::backend;
+use crate::cluster::{MemoryCluster, Server};
+
+const GROUP: &str = "/apis/guideway.dev/v1alpha1/namespaces/default";
+
+fn path(rest: &str) -> String {
+    format!("{GROUP}/exposedservices{rest}")
+}
+
+async fn patch(client: &Client, name: &str, spec: Value) -> Response {
+    client
+        .patch("merge", &path(&format!("/{name}")), &json!({ "spec": spec }))
+        .await
+}
+
+fn results(service: &Value) -> Vec<String> {
+    let objects = service["status"]["change"]["objects"]
+        .as_array()
+        .expect("a list")
+        .iter();
+    objects
+        .map(|one| format!("{} {}", one["object"]["kind"], one["result"]).replace('"', ""))
+        .collect()
+}
+
+#[tokio::test]
+async fn an_update_keeps_what_it_omits_and_a_delete_leaves_nothing() {
+    let server = Server::start().await;
+    let client = Client::new(server.address);
+    let mut spec =
+        json!({"ports": [80, 81], "protocol": "TCP", "endpoints": ["10.0.0.1"], "check": "redis", "idleTimeout": "5m"});
+    let request = json!({"metadata": {"name": "db"}, "spec": spec});
+    assert_eq!(client.post(&path(""), &request).await.expect(201)["spec"], spec);
+    assert_eq!(
+        client.post(&path(""), &request).await.expect(409)["reason"],
+        "AlreadyExists"
+    );
+
+    let change = json!({"addEndpoints": ["10.0.0.2"], "weights": {"10.0.0.2": 4}, "check": null});
+    let preview = patch(&client, "db?dryRun=All", change.clone()).await.expect(200);
+    assert_eq!(preview["status"]["manifests"][0]["spec"]["endpoints"][3]["weight"], 4);
+    assert_eq!(client.get(&path("/db")).await.expect(200)["spec"], spec);
+    patch(&client, "db", change).await.expect(200);
+    (spec["endpoints"], spec["weights"], spec["check"]) =
+        (json!(["10.0.0.1", "10.0.0.2"]), json!({"10.0.0.2": 4}), json!("tcp"));
+    let read = client.get(&path("/db")).await.expect(200);
+    assert_eq!(read["spec"], spec);
+    let again = patch(&client, "db", read["spec"].clone()).await.expect(200);
+    assert!(
+        results(&again).iter().all(|result| result.ends_with("Unchanged")),
+        "{again}"
+    );
+
+    patch(&client, "web", json!({"ports": [90], "endpoints": ["10.0.0.1"]}))
+        .await
+        .expect(201);
+    let page = client.get(&path("?limit=1")).await.expect(200);
+    let next = page["metadata"]["continue"].as_str().expect("a token");
+    let last = client
+        .get(&path(&format!("?limit=1&continue={next}")))
+        .await
+        .expect(200);
+    assert_eq!(
+        [&page, &last].map(|list| list["items"][0]["metadata"]["name"].clone()),
+        ["db", "web"]
+    );
+
+    let deleted = results(&client.delete(&path("/db")).await.expect(200));
+    let kinds = ["BackendTrafficPolicy", "TCPRoute", "TCPRoute", "Gateway", "Backend"];
+    assert_eq!(deleted, kinds.map(|kind| format!("{kind} Deleted")));
+    client.get(&path("/db")).await.expect(404);
+}
+
+#[tokio::test]
+async fn a_refused_request_writes_nothing() {
+    let cluster = Arc::new(MemoryCluster::new());
+    let server = Server::serving(Arc::clone(&cluster), Limits::default()).await;
+    let root = Client::new(server.address);
+    let new = |port: u16| json!({"ports": [port], "endpoints": ["10.0.0.1"]});
+    patch(&root, "db", new(80)).await.expect(201);
+    root.post(&format!("{GROUP}/backends"), &backend("mine", &["10.0.0.1:1"]))
+        .await
+        .expect(201);
+    let token = ApiToken::create().expect("random bytes");
+    cluster.token(&token, "jane", &[], "2999-01-01T00:00:00Z");
+    let rules = json!([{"verbs": ["*"], "apiGroups": ["gateway.networking.k8s.io"], "resources": ["*"]}]);
+    let (metadata, rbac) = (
+        json!({"name": "routes"}),
+        "/apis/rbac.authorization.k8s.io/v1/namespaces/default",
+    );
+    root.post(&format!("{rbac}/roles"), &json!({"metadata": metadata, "rules": rules}))
+        .await
+        .expect(201);
+    let binding = json!({"metadata": metadata, "subjects": [{"kind": "User", "name": "jane"}], "roleRef": {"kind": "Role", "name": "routes"}});
+    root.post(&format!("{rbac}/rolebindings"), &binding).await.expect(201);
+    let (jane, before) = (Client::signed_in(server.address, &token), cluster.state().revision());
+
+    for (client, name, spec, code, text) in [
+        (&root, "web", new(80), 409, "already served by listener"),
+        (&root, "mine", new(81), 409, "backend/mine exists"),
+        (&root, "db", json!({"protocol": "UDP"}), 409, "already exposed over TCP"),
+        (&root, "db", json!({"port": 81}), 400, "spec.port"),
+        (
+            &root,
+            "db?confirmWithin=soon",
+            json!({"ports": [81]}),
+            400,
+            "confirmWithin",
+        ),
+        (&root, "web", json!({"ports": [81]}), 422, "spec.endpoints: is required"),
+        (&jane, "web", new(81), 403, "backends"),
+        (&jane, "db", json!({"ports": [81]}), 403, "backends"),
+    ] {
+        let status = patch(client, name, spec).await.expect(code);
+        assert!(
+            status["message"].as_str().is_some_and(|message| message.contains(text)),
+            "{status}"
+        );
+    }
+    for response in [
+        jane.get(&path("/db")).await,
+        jane.get(&path("")).await,
+        jane.delete(&path("/db")).await,
+    ] {
+        response.expect(403);
+    }
+    assert_eq!(cluster.state().revision(), before);
+}

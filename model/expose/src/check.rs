@@ -1,0 +1,125 @@
+//! The field `check`.
+
+use std::sync::LazyLock;
+
+use guideway_model::{Kind, fields};
+use serde_json::{Value, json};
+
+/// The values of `healthCheck.active.type` that need no settings. UDP needs a request to send.
+static PLAIN: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let mut types = fields::values_of(Kind::Backend, "spec.healthCheck.active.type");
+    types.retain(|name| name != "UDP");
+    types
+});
+
+/// A health check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Check {
+    /// An active check of this type, with its defaults.
+    Plain(&'static str),
+    Tls,
+    HttpPath(String),
+    /// HTTP over TLS to this path, without certificate verification.
+    Https(String),
+    GrpcService(String),
+    DnsZone(String),
+    Passive,
+    Off,
+    /// The fields of `healthCheck` that an earlier run has set.
+    Stored(Value),
+}
+
+pub(crate) fn parse(text: &str) -> Result<Check, String> {
+    let (name, argument) = match text.split_once(':') {
+        Some((name, argument)) => (name, Some(argument)),
+        None => (text, None),
+    };
+    let check = match (name.to_ascii_lowercase().as_str(), argument) {
+        ("http", Some(path)) if path.starts_with('/') && !path.starts_with("//") => {
+            Some(Check::HttpPath(path.to_owned()))
+        }
+        ("https", Some(path)) if path.starts_with('/') && !path.starts_with("//") => {
+            Some(Check::Https(path.to_owned()))
+        }
+        ("https", None) => Some(Check::Https("/".to_owned())),
+        ("grpc", Some(service)) if !service.is_empty() => Some(Check::GrpcService(service.to_owned())),
+        ("dns", Some(zone)) if !zone.is_empty() => Some(Check::DnsZone(zone.to_owned())),
+        (_, Some(_)) => None,
+        ("tls", None) => Some(Check::Tls),
+        ("passive", None) => Some(Check::Passive),
+        ("none", None) => Some(Check::Off),
+        (name, None) => PLAIN
+            .iter()
+            .find(|known| known.eq_ignore_ascii_case(name))
+            .map(|known| Check::Plain(known)),
+    };
+    let types = || PLAIN.join(", ").to_lowercase();
+    check.ok_or_else(|| {
+        format!(
+            "must be {}, http:/PATH, https, https:/PATH, grpc:SERVICE, dns:ZONE, passive or none",
+            types()
+        )
+    })
+}
+
+/// The text of a Backend's `healthCheck`; `None` for a check that the field cannot name.
+pub(crate) fn shown(health: &Value) -> Option<String> {
+    let active = &health["active"];
+    let (name, argument) = match active["type"].as_str() {
+        None if health["passive"].is_object() => ("passive", &Value::Null),
+        None => ("none", &Value::Null),
+        Some("HTTP") if active["tls"].is_object() => ("https", &active["http"]["path"]),
+        Some("HTTP") => ("http", &active["http"]["path"]),
+        Some("GRPC") => ("grpc", &active["grpc"]["service"]),
+        Some("DNS") => ("dns", &active["dns"]["name"]),
+        Some(other) => (other, &Value::Null),
+    };
+    let argument = argument.as_str().map(|text| format!(":{text}")).unwrap_or_default();
+    Some(name.to_lowercase() + &argument).filter(|text| parse(text).is_ok())
+}
+
+impl Check {
+    /// How to keep the probes out of the server's log, or within its limits.
+    pub(crate) fn log_advice(&self) -> &'static [&'static str] {
+        match self {
+            Check::Plain("PostgreSQL") => &[
+                "The check begins a login as `guideway`, which is not logged if pg_hba.conf asks the nodes for a password.",
+                "If it trusts them, run on the server: CREATE ROLE guideway LOGIN;",
+            ],
+            Check::Plain("MySQL") => &[
+                "The check logs in as `guideway`. To keep that out of the server's log, run there: CREATE USER guideway@'%';",
+                "With require_secure_transport, run on MariaDB instead: SET GLOBAL log_warnings = 1;",
+            ],
+            Check::Plain("MQTT") => {
+                &["Mosquitto logs every probe. To stop that, add to mosquitto.conf: connection_messages false"]
+            }
+            Check::Plain("NTP") => &[
+                "Each node probes twice a second. Exempt the nodes from rate limits: `limited` in ntpd, `ratelimit` in chrony.",
+            ],
+            _ => &[],
+        }
+    }
+
+    /// `healthCheck` of a Backend. A TLS or HTTPS check sends the first of `hostnames` that is no wildcard.
+    pub(crate) fn manifest(&self, hostnames: &[String]) -> Option<Value> {
+        let hostname = hostnames.iter().find(|name| !name.starts_with('*'));
+        let active = match self {
+            Check::Off => return None,
+            Check::Stored(fields) => return Some(fields.clone()),
+            Check::Passive => return Some(json!({ "passive": {} })),
+            Check::Plain(name) => json!({ "type": name }),
+            Check::HttpPath(path) => json!({ "type": "HTTP", "http": { "path": path } }),
+            Check::DnsZone(zone) => json!({ "type": "DNS", "dns": { "name": zone } }),
+            Check::Https(path) => {
+                let tls = hostname.map_or_else(|| json!({}), |hostname| json!({ "hostname": hostname }));
+                json!({ "type": "HTTP", "http": { "path": path }, "tls": tls })
+            }
+            Check::GrpcService(service) => json!({ "type": "GRPC", "grpc": { "service": service } }),
+            Check::Tls => match hostname {
+                Some(hostname) => json!({ "type": "TLS", "tls": { "hostname": hostname } }),
+                None => json!({ "type": "TLS" }),
+            },
+        };
+        Some(json!({ "active": active }))
+    }
+}

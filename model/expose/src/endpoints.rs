@@ -1,0 +1,192 @@
+//! The ports, the endpoints and their weights. An endpoint without a port has the ports of the listeners.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+
+use serde_json::{Value, json};
+
+use crate::check::Check;
+use crate::manifest::{self, Protocol};
+use crate::request::MAX_ITEMS;
+use crate::{Error, Service, invalid};
+
+#[derive(Clone, Debug)]
+pub(crate) struct Weight {
+    /// As in the request.
+    pub(crate) text: String,
+    pub(crate) endpoint: Value,
+    pub(crate) weight: u32,
+}
+
+pub(crate) fn endpoint(text: &str) -> Result<Value, String> {
+    let without_port = || {
+        let any_port = text
+            .parse()
+            .map_or_else(|_| format!("{text}:1"), |ip: IpAddr| SocketAddr::new(ip, 1).to_string());
+        manifest::endpoint(&any_port).map(without_port)
+    };
+    let rule = "must be HOST:PORT or HOST, such as 10.0.0.1:5432, [2001:db8::1]:5432 or db.example.com";
+    manifest::endpoint(text)
+        .or_else(without_port)
+        .ok_or_else(|| rule.to_owned())
+}
+
+pub(crate) fn standby(text: &str) -> Result<Value, String> {
+    let mut endpoint = endpoint(text)?;
+    endpoint["backup"] = Value::Bool(true);
+    Ok(endpoint)
+}
+
+pub(crate) fn without_port(mut endpoint: Value) -> Value {
+    if let Some(fields) = endpoint.as_object_mut() {
+        fields.shift_remove("port");
+    }
+    endpoint
+}
+
+/// Whether two endpoints are on one host, and have the same port if both have one.
+pub(crate) fn overlap(one: &Value, other: &Value) -> bool {
+    let has_any_port = one["port"].is_null() || other["port"].is_null();
+    ["ip", "hostname"].iter().all(|field| one[field] == other[field]) && (has_any_port || one["port"] == other["port"])
+}
+
+/// An endpoint as a request has it.
+pub(crate) fn shown(endpoint: &Value) -> String {
+    let host = ["ip", "hostname"].iter().find_map(|field| endpoint[field].as_str());
+    let host = host.or(endpoint["srv"]["name"].as_str()).unwrap_or_default();
+    match endpoint["port"].as_u64() {
+        Some(port) if host.contains(':') => format!("[{host}]:{port}"),
+        Some(port) => format!("{host}:{port}"),
+        None => host.to_owned(),
+    }
+}
+
+impl Service {
+    /// Adds and removes endpoints among the stored ones.
+    pub(crate) fn add_and_remove(&mut self) -> Result<(), Error> {
+        let has_route_per_port = self.has_route_per_port();
+        // A new server is usually like the others.
+        let ports = BTreeSet::from_iter(self.endpoints.iter().map(|one| one["port"].as_u64()));
+        let usual_port = ports.first().copied().flatten().filter(|_| ports.len() == 1);
+        for removed in &self.removed {
+            let (text, stored) = (shown(removed), self.endpoints.iter().chain(&self.standbys));
+            if !stored.clone().any(|one| overlap(one, removed)) {
+                let all = Vec::from_iter(stored.map(shown)).join(", ");
+                return Err(invalid(
+                    "removeEndpoints",
+                    format!("{text}: the service has no such endpoint; it has [{all}]"),
+                ));
+            }
+            if has_route_per_port && !removed["port"].is_null() {
+                let rule = format!("{text}: omit the port, because each server has all ports of the service");
+                return Err(invalid("removeEndpoints", rule));
+            }
+            self.endpoints.retain(|one| !overlap(one, removed));
+            self.standbys.retain(|one| !overlap(one, removed));
+        }
+        for mut added in self.added.clone() {
+            if let Some(port) = usual_port.filter(|_| added["port"].is_null()) {
+                added["port"] = json!(port);
+            }
+            self.standbys.retain(|one| !overlap(one, &added));
+            if !self.endpoints.iter().any(|one| overlap(one, &added)) {
+                self.endpoints.push(added);
+            }
+        }
+        if self.endpoints.is_empty() && !self.removed.is_empty() {
+            let rule = "would leave no endpoint; give another with spec.addEndpoints, or delete the service";
+            return Err(invalid("removeEndpoints", rule));
+        }
+        Ok(())
+    }
+
+    /// Checks the fields, once the omitted ones have their stored values, and gives the endpoints their weights.
+    pub(crate) fn complete(&mut self) -> Result<(), Error> {
+        if let Some((field, rule)) = self.problem() {
+            return Err(invalid(field, rule));
+        }
+        // A server's weight goes first, so that one of its endpoints can have another.
+        self.weights.sort_by_key(|weight| weight.endpoint["port"].is_u64());
+        for Weight { text, endpoint, weight } in &self.weights {
+            if self.has_route_per_port() && !endpoint["port"].is_null() {
+                return Err(invalid(
+                    "weights",
+                    format!("{text}: omit the port, because a server has one weight for all"),
+                ));
+            }
+            let all = self.endpoints.iter_mut().chain(&mut self.standbys);
+            let own = Vec::from_iter(all.filter(|given| {
+                overlap(given, endpoint)
+                    && (given["port"].is_u64()
+                        || endpoint["port"]
+                            .as_u64()
+                            .is_none_or(|port| port == u64::from(self.ports[0])))
+            }));
+            if own.is_empty() {
+                return Err(invalid(
+                    "weights",
+                    format!("{text}: the service has no such endpoint; add it with spec.endpoints"),
+                ));
+            }
+            own.into_iter().for_each(|given| given["weight"] = json!(weight));
+        }
+        Ok(())
+    }
+
+    fn problem(&self) -> Option<(&'static str, &'static str)> {
+        let has_ports = BTreeSet::from_iter(
+            self.endpoints
+                .iter()
+                .chain(&self.standbys)
+                .map(|one| one["port"].is_u64()),
+        );
+        let (is_tls, is_udp) = (self.protocol() == Protocol::Tls, self.is_udp());
+        let has_no_probe = is_udp || matches!(self.check, Some(Check::Off | Check::Passive));
+        Some(match self.ports.len() {
+            0 => ("ports", "is required for a new service"),
+            _ if self.endpoints.is_empty() => ("endpoints", "is required for a new service"),
+            _ if self.backend_endpoints().len() > MAX_ITEMS => {
+                ("endpoints", "must be at most 1000, counting each port of a server")
+            }
+            _ if is_tls && self.hostnames.is_empty() => ("hostnames", "is required for TLS"),
+            _ if !is_tls && !self.hostnames.is_empty() => ("hostnames", "is only for the protocol TLS"),
+            _ if self.acme && !is_tls => ("acme", "needs spec.hostnames"),
+            _ if self.quic && !is_tls => ("quic", "needs spec.hostnames"),
+            _ if self.issuer.is_some() && !self.acme => ("issuer", "needs spec.acme"),
+            _ if self.single_writer && (is_udp || self.quic) => ("singleWriter", "does not work with UDP or QUIC"),
+            _ if self.close_on_down && has_no_probe => (
+                "closeOnDown",
+                "needs TCP and an active health check; give another spec.check, or reset it",
+            ),
+            1 => return None,
+            count if count > BTreeSet::from_iter(&self.ports).len() => ("ports", "has a port twice"),
+            _ if is_tls || self.single_writer => ("ports", "must be one port with spec.hostnames or spec.singleWriter"),
+            _ if has_ports.len() > 1 => (
+                "endpoints",
+                "with several ports, give a port for every endpoint or for none",
+            ),
+            _ => return None,
+        })
+    }
+
+    pub(crate) fn has_route_per_port(&self) -> bool {
+        self.ports.len() > 1 && self.endpoints.iter().any(|endpoint| endpoint["port"].is_null())
+    }
+
+    /// `spec.endpoints` of the Backend.
+    pub(crate) fn backend_endpoints(&self) -> Vec<Value> {
+        let with_ports = |endpoint: &Value| match endpoint["port"].is_null() {
+            false => vec![endpoint.clone()],
+            true => Vec::from_iter(self.ports.iter().map(|port| {
+                let mut endpoint = endpoint.clone();
+                endpoint["port"] = json!(port);
+                endpoint
+            })),
+        };
+        self.endpoints
+            .iter()
+            .chain(&self.standbys)
+            .flat_map(with_ports)
+            .collect()
+    }
+}

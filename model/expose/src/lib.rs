@@ -1,0 +1,160 @@
+//! A service as users think of it, and the objects that it stands for: a Backend, a Gateway, routes, a policy and a certificate.
+//!
+//! It is pure. The API serves it as the kind ExposedService. The command line calls it only for a dry run without a cluster, and for
+//! nodes of releases that lack that kind.
+#![forbid(unsafe_code)]
+
+mod check;
+mod describe;
+mod endpoints;
+mod manifest;
+mod objects;
+mod request;
+mod stored;
+
+use guideway_model::Kind;
+use serde_json::Value;
+
+use self::check::Check;
+use self::endpoints::Weight;
+use self::manifest::Protocol;
+
+pub use self::describe::{addresses, describe, rejection};
+pub use self::request::{Forwarding, Setting, Spec, dns_label};
+
+/// The label of a service's objects; its value is the service's name.
+pub const LABEL: &str = "guideway.dev/expose";
+
+/// The field manager. It is not that of `guideway apply`, so that an update keeps the fields that were added since.
+pub const MANAGER: &str = "guideway-expose";
+
+/// The field manager of `guideway apply`.
+pub const APPLY_MANAGER: &str = "guideway";
+
+/// The kinds of a service's objects, in the order of their deletion.
+pub const KINDS: [Kind; 7] = [
+    Kind::BackendTrafficPolicy,
+    Kind::TcpRoute,
+    Kind::UdpRoute,
+    Kind::TlsRoute,
+    Kind::Gateway,
+    Kind::Backend,
+    Kind::AcmeCertificate,
+];
+
+/// The change that a request makes.
+#[derive(Debug)]
+pub struct Plan {
+    /// Manifests for a server-side apply by [`MANAGER`]. The Backend is the first.
+    pub objects: Vec<Value>,
+    /// The stored objects that the service no longer has: an ACMECertificate, or the routes of other ports.
+    pub deletions: Vec<Value>,
+    /// The stored endpoints that the service no longer has.
+    pub removed_endpoints: Vec<String>,
+    /// Whether `guideway apply` has written the objects from an export, so that its fields are taken over.
+    pub is_exported: bool,
+    /// How to keep a new service's probes out of the servers' logs.
+    pub advice: Vec<String>,
+}
+
+/// Why a request makes no change.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The request is wrong, in itself or for the stored service.
+    #[error("{field}: {rule}")]
+    Invalid {
+        /// The path, such as `spec.ports`.
+        field: String,
+        /// The rule and the remedy. It names other fields by their paths.
+        rule: String,
+    },
+    /// One of the names is taken by an object without the label.
+    #[error("{object} exists and is not part of an exposed service; choose another name")]
+    NameTaken {
+        /// Such as `backend/db`.
+        object: String,
+    },
+    /// The service exists with another protocol.
+    #[error("{name} is already exposed over {protocol}; choose another name, or delete that service first")]
+    OtherProtocol {
+        /// The service's name.
+        name: String,
+        /// Its protocol.
+        protocol: &'static str,
+    },
+}
+
+/// A request, which then gets the stored values of the fields that it omits.
+#[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "the switches of a request")]
+struct Service {
+    name: String,
+    namespace: String,
+    protocol: Option<Protocol>,
+    ports: Vec<u16>,
+    endpoints: Vec<Value>,
+    added: Vec<Value>,
+    removed: Vec<Value>,
+    weights: Vec<Weight>,
+    standbys: Vec<Value>,
+    single_writer: bool,
+    hostnames: Vec<String>,
+    acme: bool,
+    issuer: Option<String>,
+    quic: bool,
+    addresses: Vec<String>,
+    check: Option<Check>,
+    close_on_down: bool,
+    forwarding: Option<Forwarding>,
+    preserve_client_address: bool,
+    affinity: bool,
+    affinity_group: Option<String>,
+    idle_timeout: Option<String>,
+    reset: Vec<Setting>,
+}
+
+/// Whether [`plan`] needs a stored object of one of the [`KINDS`], given its name.
+pub fn may_belong(service: &str, object: &str) -> bool {
+    let is_port = |suffix: &str| suffix.strip_prefix('-').is_some_and(|port| port.parse::<u16>().is_ok());
+    object
+        .strip_prefix(service)
+        .is_some_and(|suffix| suffix.is_empty() || is_port(suffix))
+}
+
+/// Plans a request. `spec` is the JSON of a [`Spec`], and `stored` has the namespace's objects that [`may_belong`] selects.
+///
+/// # Errors
+/// The request is invalid, or its names are taken.
+pub fn plan(namespace: &str, name: &str, spec: &Value, stored: &[Value]) -> Result<Plan, Error> {
+    Service::read(namespace, name, spec)?.plan(stored)
+}
+
+/// Checks the text of an endpoint, for a parser of flags.
+///
+/// # Errors
+/// The rule that it breaks.
+pub fn check_endpoint(text: &str) -> Result<(), String> {
+    endpoints::endpoint(text).map(drop)
+}
+
+/// Checks the text of a health check, for a parser of flags.
+///
+/// # Errors
+/// The rule that it breaks.
+pub fn check_health_check(text: &str) -> Result<(), String> {
+    check::parse(text).map(drop)
+}
+
+fn invalid(field: &str, rule: impl Into<String>) -> Error {
+    Error::Invalid {
+        field: format!("spec.{field}"),
+        rule: rule.into(),
+    }
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> + Clone {
+    list.as_array().into_iter().flatten()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,81 @@
+//! Requests for new services. Updates need field managers, so the API's tests have those.
+
+use serde_json::json;
+
+use super::*;
+
+fn db(mut spec: Value) -> Result<Plan, Error> {
+    for (field, usual) in [("ports", json!([5432])), ("endpoints", json!(["10.0.0.1:5432"]))] {
+        if spec.get(field).is_none() {
+            spec[field] = usual;
+        }
+    }
+    plan("shop", "db", &spec, &[])
+}
+
+#[test]
+fn each_invalid_field_is_named() {
+    for (field, spec) in [
+        ("ports", json!({"ports": []})),
+        ("ports", json!({"ports": [0]})),
+        ("ports", json!({"ports": "80"})),
+        ("ports", json!({"ports": [80, 80]})),
+        ("ports", json!({"ports": Vec::from_iter(1..=17)})),
+        ("ports", json!({"ports": [443, 8443], "hostnames": ["a.example"]})),
+        ("protocol", json!({"protocol": "SCTP"})),
+        ("endpoints", json!({"endpoints": ["10.0.0.256:80"]})),
+        (
+            "endpoints",
+            json!({"ports": [80, 81], "endpoints": ["a"], "standby": ["b:80"]}),
+        ),
+        ("weights", json!({"weights": {"10.0.0.9": 2}})),
+        ("weights", json!({"weights": {"10.0.0.1": -1}})),
+        ("hostnames", json!({"protocol": "TLS"})),
+        ("hostnames", json!({"protocol": "UDP", "hostnames": ["a.example"]})),
+        ("acme", json!({"acme": true})),
+        ("issuer", json!({"issuer": "staging"})),
+        ("singleWriter", json!({"protocol": "UDP", "singleWriter": true})),
+        ("closeOnDown", json!({"closeOnDown": true, "check": "none"})),
+        ("check", json!({"check": "http:x"})),
+        ("affinity", json!({"affinity": "yes"})),
+        ("affinityGroup", json!({"affinityGroup": "VPN"})),
+        ("idleTimeout", json!({"idleTimeout": "0s"})),
+        ("reset", json!({"reset": ["ports"]})),
+    ] {
+        match db(spec.clone()) {
+            Err(Error::Invalid { field: found, .. }) => assert_eq!(found, format!("spec.{field}"), "{spec}"),
+            other => panic!("{spec}: {other:?}"),
+        }
+    }
+}
+
+#[test]
+fn a_service_reads_back_as_it_was_requested() {
+    let mut specs = vec![
+        json!({"ports": [500, 4500], "protocol": "UDP", "endpoints": ["10.0.0.1", "fe::1"], "weights": {"fe::1": 3},
+               "standby": ["db.lan"], "check": "dns:example.com", "affinity": true, "affinityGroup": "vpn", "idleTimeout": "5m"}),
+        json!({"ports": [443], "protocol": "TLS", "endpoints": ["[::1]:8443"], "hostnames": ["a.example"], "acme": true,
+               "issuer": "staging", "quic": true, "addresses": ["public"], "check": "https:/up", "closeOnDown": true,
+               "forwarding": "NAT", "preserveClientAddress": true}),
+    ];
+    let checks = "tcp tls http grpc ntp postgresql mysql galera redis mqtt smtp quic passive none".split(' ');
+    specs.extend(checks.map(
+        |check| json!({"ports": [1], "protocol": "TCP", "endpoints": ["a:1"], "singleWriter": true, "check": check}),
+    ));
+    for spec in specs {
+        let objects = db(spec.clone()).expect("a plan").objects;
+        assert_eq!(json!(describe("db", &objects)), spec);
+    }
+}
+
+#[test]
+fn objects_of_other_owners_are_not_overwritten() {
+    let spec = json!({"ports": [80, 81], "endpoints": ["10.0.0.1"]});
+    let route = json!({"kind": "TCPRoute", "metadata": {"name": "db-81"}});
+    assert!(may_belong("db", "db-81") && !may_belong("db", "db-two"));
+    let object = "tcproute/db-81".to_owned();
+    assert_eq!(
+        plan("shop", "db", &spec, &[route]).expect_err("taken"),
+        Error::NameTaken { object }
+    );
+}
