@@ -501,7 +501,7 @@ test("the node that serves the page is killed, and the page goes on at another",
   await expect(page.locator(".sessions .session").first()).toBeVisible();
   await shot("moved");
   await open("");
-  await expect(page.getByText(`${serving?.name} is down. Other nodes continue`)).toBeVisible();
+  await expect(page.getByRole("list", { name: "Problems" }).getByText(`NodeLost · Node ${serving?.name}`)).toBeVisible();
   // It concerns the whole cluster, whichever namespace is looked at.
   await expect(page.locator(".timeline").getByText(`NodeLost · Node ${serving?.name}`).first()).toBeVisible();
   await shot("node-lost");

@@ -55,7 +55,7 @@ test("a failing route comes first, and its error count opens the failed sessions
   await signIn(page, demo);
   await page.getByRole("combobox", { name: "Namespace" }).selectOption("default");
   await expect(page.getByRole("table", { name: "Services" }).locator("tbody tr").first()).toHaveAttribute("data-route", "default/refusing");
-  await expect(page.locator(".stat.bad", { hasText: "Services with problems" })).toBeVisible();
+  await expect(page.locator(".stat.bad", { hasText: "Problems" })).toBeVisible();
   await page.getByRole("combobox", { name: "Namespace" }).selectOption("");
   await expect(page.getByRole("table", { name: "Services" }).getByText("shop/").first()).toBeVisible();
   await inspect(page, "overview");
@@ -132,7 +132,7 @@ test("the form exposes a service, and refuses a taken name or port", async ({ pa
   await page.getByLabel("Endpoints").fill("10.0.0.256:80");
   await expect(page.getByText("must be HOST:PORT")).toBeVisible();
   await page.getByLabel("Endpoints").fill(endpoint);
-  await expect(page.locator("main").getByRole("alert")).toContainText("Backend default/demo exists");
+  await expect(page.locator("main").getByRole("alert")).toContainText("backend/demo exists");
   await expect(submit).toBeDisabled();
 
   await name.fill("greeter");
@@ -146,7 +146,7 @@ test("the form exposes a service, and refuses a taken name or port", async ({ pa
   await name.fill("second");
   await page.getByLabel("Port", { exact: true }).fill(`${port}`);
   await page.getByLabel("Endpoints").fill(endpoint);
-  await expect(page.locator("main").getByRole("alert")).toContainText("Gateway default/second:");
+  await expect(page.locator("main").getByRole("alert")).toContainText("gateway/second:");
   await expect(submit).toBeDisabled();
 });
 
@@ -189,16 +189,28 @@ for (const [name, fields, more] of [
   });
 }
 
-test("the form exposes several ports, and an update deletes the routes and settings that it omits", async ({ page }) => {
+test("the form exposes several ports, and an update keeps the settings that it omits", async ({ page }) => {
   const [first, second] = [await freePort(host), await freePort(host)];
   // The servers get the listeners' ports, so they need an address that is not a node's.
   const fields = { Name: "ipsec", Protocol: "UDP", Endpoints: host.replace(/\d+$/, "200"), Addresses: host };
   await signIn(page, demo);
   const objects = ["Backend ipsec", "Gateway ipsec", "UDPRoute ipsec", `UDPRoute ipsec-${second}`, "BackendTrafficPolicy ipsec"];
   await expectSameAsCommand(page, { ...fields, Port: `${first}, ${second}`, Affinity: "ClientIP", "Idle timeout": "5m" }, objects);
-  await expectSameAsCommand(page, { ...fields, Port: `${first}` }, objects.toSpliced(3, 1));
-  expect(demo.kubectl(["get", "backendtrafficpolicy", "ipsec", "-o", "jsonpath={.spec}"])).not.toMatch(/ClientIP|5m/);
-  demo.guideway(["delete", "all", "-l", "guideway.dev/expose=ipsec"]);
+  await expectSameAsCommand(page, { Name: "ipsec", Standby: host.replace(/\d+$/, "201") }, objects);
+  await expectSameAsCommand(page, { Name: "ipsec", Port: `${first}` }, objects.toSpliced(3, 1));
+  const policy = () => demo.kubectl(["get", "backendtrafficpolicy", "ipsec", "-o", "jsonpath={.spec}"]);
+  expect(policy()).toMatch(/ClientIP.*5m/);
+
+  await open(page, "expose");
+  await page.getByLabel("Name", { exact: true }).fill("ipsec");
+  await page.getByRole("button", { name: "Load its settings" }).click();
+  await page.getByLabel("Idle timeout").fill("");
+  await page.getByRole("button", { name: "Expose", exact: true }).click();
+  await page.getByRole("button", { name: "Delete service ipsec" }).click();
+  expect(policy()).toContain("ClientIP");
+  expect(policy()).not.toContain("5m");
+  await page.getByRole("dialog").getByRole("button", { name: "Delete", exact: true }).click();
+  await expect.poll(() => demo.guideway(["get", "all", "-l", "guideway.dev/expose=ipsec", "-o", "name"])).toBe("");
 });
 
 test("a policy is listed with its target and settings, and deleted", async ({ page }) => {

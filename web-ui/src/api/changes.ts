@@ -1,7 +1,7 @@
 // The requests that make, check, confirm and undo a configuration change.
 import { type Answer, type Options, ask } from "./http";
-import { type Resource, apiVersion, collection, resources } from "./resources";
-import type { ChangeSet, Rollback, RolloutReview } from "./types";
+import { type Resource, apiVersion, collection, path, resources } from "./resources";
+import type { ChangeSet, ExposedService, Rollback, RolloutReview } from "./types";
 
 /** Longer than a read's, since the server asks every node for the impact. */
 const WRITE_TIMEOUT_MS = 60_000;
@@ -26,6 +26,13 @@ export const dryRun = (signal: AbortSignal): Options => ({ query: { dryRun: "All
 export async function submitChangeSet(spec: object, namespace = "default", options?: Options) {
   const { body, warnings } = await create<ChangeSet>(resources.changeSet, spec, options, namespace);
   return { ...body.status, warnings };
+}
+
+/** Creates or changes a service with a `spec`, and deletes it without one. */
+export async function submitService(namespace: string, name: string, spec: object | undefined, options: Options = {}) {
+  const request = spec ? { method: "PATCH", body: { spec } } : { method: "DELETE" };
+  const { body, warnings } = await ask<ExposedService>(path(resources.exposedService, name, namespace), { timeout: WRITE_TIMEOUT_MS, ...options, ...request });
+  return { ...body.status?.change, warnings: [...warnings, ...(body.status?.advice ?? [])], spec: body.spec };
 }
 
 export const reviewRollout = (rollout: object) => create<RolloutReview>(resources.rolloutReview, rollout);

@@ -4367,7 +4367,9 @@ export interface components {
                      */
                     voters?: number;
                     /** @description The nodes that hold each floating address, as far as heartbeats tell. The status of a FloatingAddress cannot change now. */
-                    addressHolders?: Record<string, never>;
+                    addressHolders?: {
+                        [key: string]: string[];
+                    };
                 };
                 /** @description The Ready condition: whether the node is live and responding. */
                 conditions?: {
@@ -5851,6 +5853,170 @@ export interface components {
                 /** @description spec.continue of the next request. */
                 continue?: string;
             };
+        };
+        /** @description A service as one object. It stands for a Backend, a Gateway, routes and a policy, and needs the permissions for those. */
+        "dev.guideway.v1alpha1.ExposedService": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /** @description Standard object metadata. */
+            metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
+            /** @description Its settings. */
+            spec?: {
+                /** @description Ports to listen on, at most 16; required for a new service. */
+                ports?: number[];
+                /** @description TCP, UDP or TLS; it cannot change. Default: TCP, or TLS with `hostnames`. */
+                protocol?: string;
+                /** @description The servers as `HOST:PORT`, or as `HOST` for the ports of the service; required for a new service. */
+                endpoints?: string[];
+                /** @description Endpoints to add, while the others stay. Only in a request. */
+                addEndpoints?: string[];
+                /** @description Endpoints or servers to remove, while the others stay. Only in a request. */
+                removeEndpoints?: string[];
+                /** @description Relative shares by endpoint or server. Those that an update omits stay. Default: 1. */
+                weights?: {
+                    [key: string]: number;
+                };
+                /** @description Endpoints that take traffic only while no other answers. */
+                standby?: string[];
+                /** @description Sends all connections to one healthy endpoint, and never to two at once. */
+                singleWriter?: boolean;
+                /** @description The server names of a TLS service, which lets services share a port. */
+                hostnames?: string[];
+                /** @description Terminates TLS with a certificate that is ordered by ACME. */
+                acme?: boolean;
+                /** @description The ACMEIssuer. Default: the one named default. */
+                issuer?: string;
+                /** @description Also routes QUIC with these server names, from the same UDP port. */
+                quic?: boolean;
+                /** @description IP addresses to listen on, or names of IPAddressPools. Default: an address of a pool with autoAssign, or else the nodes' own. */
+                addresses?: string[];
+                /** @description The health check, as `guideway expose --check` takes it, such as `postgresql` or `http:/healthz`. Default: tcp, or passive for UDP. */
+                check?: string;
+                /** @description Closes the TCP connections of an endpoint when it fails its health check. */
+                closeOnDown?: boolean;
+                /**
+                 * @description The forwarding mode. Default: that of the IPAddressPool, or else Proxy.
+                 * @enum {string}
+                 */
+                forwarding?: "Proxy" | "NAT" | "DirectReturn" | "Auto";
+                /** @description Lets the endpoints see the clients' addresses. */
+                preserveClientAddress?: boolean;
+                /** @description Keeps each client address on one server, across all ports. */
+                affinity?: boolean;
+                /** @description Like `affinity`, and across every service of the namespace that names this group. */
+                affinityGroup?: string;
+                /** @description Closes sessions that have had no data for this long. Default: 1h, or 60s for UDP. */
+                idleTimeout?: string;
+                /** @description Fields that return to their defaults before the others apply. Only in a request. */
+                reset?: ("standby" | "addresses" | "check" | "closeOnDown" | "forwarding" | "preserveClientAddress" | "quic" | "acme" | "issuer" | "singleWriter" | "weights" | "affinity" | "affinityGroup" | "idleTimeout")[];
+            };
+            /** @description Where it serves, and the result of a write. */
+            status?: {
+                /**
+                 * @description Whether it serves; absent after a dry run or a delete.
+                 * @enum {string}
+                 */
+                phase?: "Pending" | "Serving" | "Degraded" | "Down";
+                /** @description Its problems, or the step that it waits for. */
+                messages?: string[];
+                /** @description Where clients connect, as ADDRESS:PORT. */
+                addresses?: string[];
+                /** @description The result of a write, as a ChangeSet has it. */
+                change?: {
+                    /** @description One result per manifest, in the same order, then one per deletion. */
+                    objects?: {
+                        /**
+                         * @description Whether the object was created, updated, deleted or left unchanged.
+                         * @enum {string}
+                         */
+                        result?: "Created" | "Configured" | "Unchanged" | "Deleted";
+                        /** @description The object after the whole change set was applied; only the type and name of a deleted one. */
+                        object?: Record<string, never>;
+                    }[];
+                    /** @description The routes and addresses that the change stops. */
+                    losses?: string[];
+                    /**
+                     * Format: int64
+                     * @description Number of the new revision; absent for a dry run, or if the configuration is unchanged.
+                     */
+                    revision?: number;
+                    /**
+                     * Format: date-time
+                     * @description When the cluster rolls the change back, unless it is confirmed.
+                     */
+                    confirmBy?: string;
+                    /** @description The spec of a RolloutReview that verifies the change; absent for a dry run. */
+                    rollout?: {
+                        /**
+                         * Format: int64
+                         * @description Raft log index of the change.
+                         */
+                        index?: number;
+                        /** @description The written objects and the affected routes, at most 2000. */
+                        objects?: {
+                            /** @description Kind of the object. */
+                            kind?: string;
+                            /** @description Namespace of the object. */
+                            namespace?: string;
+                            /** @description Name of the object. */
+                            name?: string;
+                            /** @description Whether one of its endpoints must pass a probe. */
+                            probe?: boolean;
+                            /** @description Reasons of the problems that it had before the change; they do not fail the rollout. */
+                            knownProblems?: string[];
+                        }[];
+                        /** @description Check only the configuration and the listeners, without probing endpoints or observing traffic. */
+                        skipTraffic?: boolean;
+                    };
+                };
+                /** @description The endpoints that a write removed. */
+                removedEndpoints?: string[];
+                /** @description Steps to take on the servers of a new service. */
+                advice?: string[];
+                /** @description The manifests that a dry run would apply. */
+                manifests?: Record<string, never>[];
+            };
+        };
+        /** @description Something that is wrong now. `guideway status` and the dashboard show this list. */
+        "dev.guideway.v1alpha1.Problem": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /** @description Standard object metadata. */
+            metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
+            /** @description What has the problem. */
+            object?: {
+                /** @description A stored kind, or Cluster, Node, Listener or Endpoint. */
+                kind?: string;
+                /** @description Absent for an object of the cluster. */
+                namespace?: string;
+                /** @description Its name: GATEWAY/LISTENER for a listener, and ADDRESS:PORT for an endpoint. */
+                name?: string;
+            };
+            /** @description Machine-readable reason, in CamelCase. */
+            reason?: string;
+            /** @description What is wrong. */
+            cause?: string;
+            /** @description What to do about it. */
+            remedy?: string;
+            /**
+             * @description Critical if a route serves no client or the cluster accepts no change; Error if some clients fail, or would at the next failure; Warning if clients are served but something needs repair; Info for a drain.
+             * @enum {string}
+             */
+            severity?: "Critical" | "Error" | "Warning" | "Info";
+            /**
+             * Format: date-time
+             * @description When it began; absent if a node of an older release reports it, or the node does not answer.
+             */
+            since?: string;
+            /**
+             * Format: int64
+             * @description The revision whose confirmation dismisses it.
+             */
+            revision?: number;
         };
         /** @description Takes one step of a planned change of a Backend's writer. Create-only; not stored. */
         "dev.guideway.v1alpha1.Switchover": {

@@ -43,6 +43,8 @@ export const resources = {
   poolReview: own("PoolReview", "poolreviews"),
   routeReview: own("RouteReview", "routereviews"),
   changeSet: own("ChangeSet", "changesets"),
+  exposedService: own("ExposedService", "exposedservices"),
+  problem: own("Problem", "problems"),
   revision: own("Revision", "revisions", false),
   rollback: own("Rollback", "rollbacks", false),
   rolloutReview: own("RolloutReview", "rolloutreviews", false),
@@ -82,7 +84,7 @@ export const resources = {
 } as const satisfies Record<string, Resource>;
 
 /** Kinds that can be applied and deleted. */
-const computed = new Set(["Node", "Session", "SessionGroup", "Pool", "PoolReview", "RouteReview", "ChangeSet", "Revision", "Rollback", "RolloutReview", "Confirmation", "Switchover", "Pin", "Event", "EndpointHealth", "AuditRecord", "ClosedSession", "TrafficStats", "Certificate"]);
+const computed = new Set(["Node", "Session", "SessionGroup", "Pool", "PoolReview", "RouteReview", "ChangeSet", "Revision", "Rollback", "RolloutReview", "Confirmation", "Switchover", "Pin", "Event", "EndpointHealth", "AuditRecord", "ClosedSession", "TrafficStats", "Certificate", "ExposedService", "Problem"]);
 
 export const apiVersion = (resource: Resource): string =>
   resource.group === "" ? resource.version : `${resource.group}/${resource.version}`;

@@ -5,7 +5,7 @@ import { collection, path, resources } from "../api/resources";
 import type { Drain, FloatingAddress, Node } from "../api/types";
 import { FloatingAddresses } from "../parts/addresses";
 import { Badge, Card, Fault, Loading, PageHead } from "../parts/basics";
-import { ClusterAlerts } from "../parts/cluster-alerts";
+import { Problems } from "../parts/problems";
 import { KubernetesSources } from "../parts/kubernetes";
 import { Spark } from "../parts/chart";
 import { ActionDialog } from "../parts/dialog";
@@ -34,7 +34,7 @@ export function ClusterPage() {
     <>
       <PageHead title="Cluster" command={"kubectl get nodes.guideway.dev -o wide\nkubectl get floatingaddresses"} />
       <Fault error={nodes.error} what="Failed to list nodes." />
-      <ClusterAlerts />
+      <Problems kinds={["Cluster", "Node"]} />
       {nodes.data && (
         <Card title="Nodes" flush>
           <Listing items={all} what="nodes" text={(node) => `${node.metadata?.name} ${ownAddress(node)}`}>

@@ -1,19 +1,27 @@
 // A form that exposes a service without YAML, like `guideway expose`.
 import { useMutation, useQuery } from "@tanstack/react-query";
 import { type ReactNode, useEffect, useId, useState } from "react";
-import { ApiError } from "../api/http";
+import { submitService } from "../api/changes";
+import { ApiError, ask } from "../api/http";
+import { path, resources } from "../api/resources";
+import type { ExposedService } from "../api/types";
 import { Card, Command, Fault, PageHead } from "../parts/basics";
 import { ConfirmWithin } from "../parts/confirm-within";
 import { Preview } from "../parts/preview";
 import { reportWrite } from "../parts/report";
-import { expose, previewExpose } from "../state/expose";
-import { CHECKS, type ExposeForm, FORWARDING_MODES, ROUTES, defaultCheck, emptyForm, exposeCommand, validate } from "../state/expose-form";
+import { previewExpose } from "../state/expose";
+import { ARGUMENTS, CHECKS, type ExposeForm, FORWARDING_MODES, emptyForm, exposeCommand, formOf, specOf } from "../state/expose-form";
 import { useNamespace } from "../state/objects";
 import { go } from "../state/route";
 
 const DEBOUNCE_MS = 500;
 
-const isValid = (form: ExposeForm): boolean => Object.keys(validate(form)).length === 0;
+/** The field that the API has refused, and its rule. */
+function invalidField(error: unknown): { field: string; rule: string } | undefined {
+  const { field = "", message: rule = "" } = (error instanceof ApiError && error.status?.details?.causes?.[0]) || {};
+  const name = /^(?:spec|metadata)\.(\w+)$/.exec(field)?.[1];
+  return name && name in emptyForm("") ? { field: name, rule } : undefined;
+}
 
 export function ExposePage() {
   const [form, setForm] = useState(emptyForm(useNamespace() ?? "default"));
@@ -24,11 +32,17 @@ export function ExposePage() {
     const timer = setTimeout(() => setSettled(form), DEBOUNCE_MS);
     return () => clearTimeout(timer);
   }, [form]);
-  const id = ["expose", settled, force];
-  const tried = useQuery({ queryKey: id, enabled: isValid(settled), gcTime: 0, retry: false, queryFn: ({ signal }) => previewExpose(settled, force, signal) });
+  const { name, namespace } = settled;
+  const isNamed = name !== "" && namespace !== "";
+  const existing = useQuery({ queryKey: ["exposed", namespace, name], enabled: isNamed, gcTime: 0, retry: false, queryFn: async ({ signal }) => formOf((await ask<ExposedService>(path(resources.exposedService, name, namespace), { signal })).body) }).data;
+  const [chosen, setChosen] = useState<ExposeForm>();
+  const loaded = chosen?.name === name && chosen.namespace === namespace ? chosen : undefined;
+  const id = ["expose", settled, loaded, force];
+  const tried = useQuery({ queryKey: id, enabled: isNamed, gcTime: 0, retry: false, queryFn: ({ signal }) => previewExpose(settled, loaded, force, signal) });
+  const invalid = invalidField(tried.error);
   const write = useMutation({
-    mutationFn: () => expose(settled, force, confirmWithin),
-    onSuccess: (result) => reportWrite(`${settled.namespace}/${settled.name} exposed`, result),
+    mutationFn: () => submitService(namespace, name, specOf(settled, loaded), { query: { force, confirmWithin } }),
+    onSuccess: (result) => reportWrite(`${namespace}/${name} exposed`, result),
   });
   const change = (fields: Partial<ExposeForm>) => {
     setForm({ ...form, ...fields });
@@ -36,26 +50,36 @@ export function ExposePage() {
     if (write.isError) write.reset();
   };
   const ready = settled === form && tried.isSuccess && tried.data.all.some((one) => one.is !== "same");
-  const hasConflict = tried.error instanceof ApiError && tried.error.code === 409;
+  const hasConflict = tried.error?.message.includes("Apply failed with");
   return (
     <>
-      <PageHead title="Add a service" lead="Creates a Backend, a Gateway and a route in one change. To update a service, enter its name and all its settings again." />
+      <PageHead title="Add a service" lead="Creates a Backend, a Gateway and a route in one change. To change a service, enter its name and the settings that change." />
       <div className="grid-2">
         <Card title="Service">
-          <Fields form={form} settled={settled} change={change} />
+          <div className="stack">
+            {existing && !loaded && (
+              <div className="row said info">
+                <span className="grow">This service exists. An empty field keeps its stored value.</span>
+                <button type="button" className="button tiny" onClick={() => [setChosen, change].forEach((set) => set(existing))}>
+                  Load its settings
+                </button>
+              </div>
+            )}
+            <Fields form={form} invalid={invalid} change={change} />
+          </div>
         </Card>
         <Card
           title="Dry run"
           actions={
-            <button type="button" className="button primary" disabled={!ready || write.isPending} onClick={() => write.mutate(undefined, { onSuccess: () => go(["services", settled.namespace, settled.name, ROUTES[settled.protocol].kind]) })}>
+            <button type="button" className="button primary" disabled={!ready || write.isPending} onClick={() => write.mutate(undefined, { onSuccess: ({ spec }) => go(["services", namespace, name, `${spec?.protocol}Route`]) })}>
               {write.isPending ? "Applying…" : "Expose"}
             </button>
           }
         >
           <div className="stack">
             <ConfirmWithin value={confirmWithin} onChange={setConfirmWithin} />
-            {!isValid(settled) && <p className="quiet">The preview appears once the form is complete.</p>}
-            <Fault error={tried.error} what="Dry run failed." />
+            {(!isNamed || invalid) && <p className="quiet">The preview appears once the form is complete.</p>}
+            <Fault error={invalid ? undefined : tried.error} what="Dry run failed." />
             {write.error?.message !== tried.error?.message && <Fault error={write.error} what="Failed to expose the service." />}
             {(hasConflict || force) && (
               <label className="row">
@@ -65,7 +89,7 @@ export function ExposePage() {
             )}
             {tried.isSuccess && <Preview attempt={tried.data} id={id} />}
             {tried.isFetching && <span className="quiet pulse">Validating…</span>}
-            {isValid(settled) && <Command text={exposeCommand(settled, force, hasConflict || tried.data?.all.some((one) => one.is !== "new"))} />}
+            {isNamed && !invalid && <Command text={exposeCommand(settled, loaded, force)} />}
           </div>
         </Card>
       </div>
@@ -80,12 +104,11 @@ interface Control {
   onChange: (event: { target: { value: string } }) => void;
 }
 
-function Fields({ form, settled, change }: { form: ExposeForm; settled: ExposeForm; change: (fields: Partial<ExposeForm>) => void }) {
+function Fields({ form, invalid, change }: { form: ExposeForm; invalid: ReturnType<typeof invalidField>; change: (fields: Partial<ExposeForm>) => void }) {
   const prefix = useId();
-  const errors = validate(settled);
   const field = (key: keyof ExposeForm, label: string, hint: string, render: (control: Control) => ReactNode = (control) => <input {...control} autoCapitalize="none" spellCheck={false} />) => {
     // An empty field shows its hint, which says whether it is required.
-    const error = settled[key] === "" ? undefined : errors[key];
+    const error = invalid?.field === key && form[key] !== "" ? invalid.rule : undefined;
     const id = `${prefix}-${key}`;
     const control = { id, className: error ? "input bad" : "input", value: form[key], "aria-invalid": Boolean(error), "aria-describedby": `${id}-hint` };
     return (
@@ -112,7 +135,7 @@ function Fields({ form, settled, change }: { form: ExposeForm; settled: ExposeFo
       <div className="filters">
         {field("name", "Name", "Required. Names all the objects.")}
         {field("namespace", "Namespace", "Required. It must exist.")}
-        {field("protocol", "Protocol", "TLS services can share a port.", select([["TCP", "TCP"], ["UDP", "UDP"], ["TLS", "TLS passthrough"]]))}
+        {field("protocol", "Protocol", "TLS services can share a port.", select([["", "default (TCP)"], ["TCP", "TCP"], ["UDP", "UDP"], ["TLS", "TLS passthrough"]]))}
         {field("ports", "Port", form.protocol === "TLS" ? "Required. Where clients connect." : "Required. One, or several: 500, 4500.")}
       </div>
       {form.protocol === "TLS" && field("hostnames", "Server names", "Required. SNI hostnames, separated by spaces.")}
@@ -120,9 +143,8 @@ function Fields({ form, settled, change }: { form: ExposeForm; settled: ExposeFo
       {field("standby", "Standby", "Endpoints that take traffic only while no other answers.")}
       {field("addresses", "Addresses", "IP addresses or names of IPAddressPools. Default: a free address of a pool with autoAssign, or else the nodes’ own.")}
       <div className="filters">
-        {field("check", "Health check", "How failed endpoints are detected.", select([["", `default (${defaultCheck(form)})`], ...CHECKS.map((type): [string, string] => [type, type])]))}
-        {form.check === "HTTP" && field("path", "Path", "The path to request, such as /healthz.")}
-        {form.check === "DNS" && field("zone", "Zone", "The name to query, such as example.com.")}
+        {field("check", "Health check", "Default: TCP, or passive for UDP.", select([["", "default"], ...CHECKS.map((type): [string, string] => [type, type])]))}
+        {ARGUMENTS[form.check] && field("argument", ARGUMENTS[form.check] ?? "", "What the check asks for, such as /healthz or example.com.")}
         {field("forwarding", "Forwarding", "NAT and DirectReturn forward in the kernel.", select(FORWARDING_MODES))}
         {field("affinity", "Affinity", "Keeps a client on one server across all ports, as IPsec and RADIUS need.", select([["", "none"], ["ClientIP", "client address"]]))}
         {form.affinity && field("affinityGroup", "Affinity group", "Extends it to the namespace’s services that name this group.")}

@@ -1,6 +1,5 @@
 // The front page: whether anything is wrong, the traffic, and recent events.
 import { Card, Empty, Fault, PageHead, Stat } from "../parts/basics";
-import { ClusterAlerts, ResourceAlerts } from "../parts/cluster-alerts";
 import { Problems } from "../parts/problems";
 import { Timeline, toTold } from "../parts/timeline";
 import { RouteProblems, TrafficCharts, TrafficTiles } from "../parts/traffic";
@@ -23,8 +22,6 @@ export function OverviewPage() {
   return (
     <>
       <PageHead title="Overview" command={`kubectl get trafficstats ${scope(namespace)} --field-selector ${totalsSelector(namespace)}`} />
-      <ClusterAlerts details={<a href="#/cluster">Details</a>} />
-      <ResourceAlerts />
       <TrafficTiles>
         {nodes && (
           <Stat label="Nodes" bad={ready.length < nodes.length || !hasLeader} note={<a href="#/cluster">{note}</a>}>

@@ -4,7 +4,7 @@ import type { Rebalance, Thing, TrafficStats } from "../api/types";
 import { Bans } from "../parts/bans";
 import { Badge, Empty, Fault, Loading, PageHead, Stat, Warnings } from "../parts/basics";
 import { Troubles } from "../parts/conditions";
-import { Delete } from "../parts/delete";
+import { Delete, DeleteService } from "../parts/delete";
 import { EditLink } from "../parts/edit-link";
 import { PolicyButtons } from "../parts/policy-buttons";
 import { RebalanceButton, RebalancePanel, lastRebalance } from "../parts/rebalance";
@@ -14,6 +14,7 @@ import { ServiceDiagram } from "../parts/service-diagram";
 import { ServiceEndpoints } from "../parts/service-endpoints";
 import { Reasons, ServingBadges } from "../parts/serving";
 import { SurvivalBadge, SurvivalReason } from "../parts/survival";
+import { EXPOSE_LABEL } from "../state/expose-form";
 import { count, latency, perSecond, rate } from "../state/format";
 import { chooseNamespace, useNamespace, useObjects } from "../state/objects";
 import { formatPlace } from "../state/route";
@@ -60,6 +61,7 @@ export function ServicePage({ namespace, name, kind }: { namespace: string; name
 function Details({ service }: { service: Service }) {
   const { route, resource, pool, frontends } = service;
   const { name = "", namespace } = route.metadata ?? {};
+  const exposed = route.metadata?.labels?.[EXPOSE_LABEL];
   const traffic = useServiceTraffic(service);
   const rebalance = lastRebalance(useObjects<Rebalance>(resources.rebalance).items, resource, route);
   const of = `${resource.kind} ${service.name}`;
@@ -79,7 +81,7 @@ function Details({ service }: { service: Service }) {
           <PolicyButtons forms={["health", "standby", "forwarding"]} within={route} />
           {gateways.length === 1 && <PolicyButtons forms={["acl", "limits"]} within={gateways[0]?.gateway as Thing} />}
           <EditLink thing={route} resource={resource} />
-          <Delete resource={resource} name={name} namespace={namespace} />
+          {exposed && namespace ? <DeleteService name={exposed} namespace={namespace} /> : <Delete resource={resource} name={name} namespace={namespace} />}
         </div>
       </header>
       <Fault error={traffic.error} what="Failed to load the service’s traffic." />

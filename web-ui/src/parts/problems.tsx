@@ -1,65 +1,70 @@
-// The front page's list of what does not serve, and why.
+// The API's list of problems, as `guideway status` prints it.
 import { Fragment } from "react";
 import { resources } from "../api/resources";
-import type { TrafficStats } from "../api/types";
-import { counted } from "../state/format";
+import type { Problem } from "../api/types";
+import { counted, moment } from "../state/format";
 import { useNamespace } from "../state/objects";
 import { useMayConfigure } from "../state/rights";
 import { formatPlace } from "../state/route";
 import { serviceUrl, useListenerLabels } from "../state/services";
-import { statsKey } from "../state/serving";
 import { usePolledList } from "../state/stats";
-import { problemsFirst } from "../state/stats-table";
 import { Card, Fault } from "./basics";
 import { Listing } from "./listing";
 import { Message } from "./message";
 import { ConfirmButton, UndoButton } from "./revision-actions";
 
 const PAGE_SIZE = 10;
-/** Objects that a problem names; the others are counted. */
+/** The objects that a row names; the others are counted. */
 const MAX_NAMED = 3;
 
-type Problem = NonNullable<NonNullable<TrafficStats["status"]>["problems"]>[number] & { affected: TrafficStats[] };
+const TONES = { Critical: "bad", Error: "bad", Warning: "", Info: "info" };
 
-/** A listener and its routes often report the same problem. Problems with a revision come first, since no other page has them. */
-function problemsOf(items: TrafficStats[]): Problem[] {
-  const problems = new Map<string, Problem>();
-  for (const stats of items.toSorted(problemsFirst)) {
-    for (const problem of stats.status?.problems ?? []) {
-      const key = JSON.stringify(problem);
-      const known = problems.get(key) ?? { ...problem, affected: [] };
-      known.affected.push(stats);
-      problems.set(key, known);
-    }
+/** The pages of the kinds that have no link of their own. */
+const PAGES: Record<string, string | undefined> = { Drain: "drains", Secret: "certificates", ConfigMap: "certificates", ACMECertificate: "certificates", Gateway: "gateways", ListenerSet: "gateways", Endpoint: "health" };
+
+/** The problems of the selected namespace, or of the cluster. */
+export const useProblems = () => usePolledList<Problem>(resources.problem, useNamespace());
+
+/** One row for each cause, with the problems of all objects that have it. */
+function byCause(problems: Problem[]): Problem[][] {
+  const rows = new Map<string, Problem[]>();
+  for (const problem of problems) {
+    const key = JSON.stringify([problem.severity, problem.reason, problem.cause, problem.revision]);
+    const row = rows.get(key) ?? [];
+    row.push(problem);
+    rows.set(key, row);
   }
-  return [...problems.values()].sort((one, other) => (other.revision ?? 0) - (one.revision ?? 0));
+  return [...rows.values()];
 }
 
 /** The name of what has a problem, and the page with its details. */
-function subjectOf(stats: TrafficStats, labelOf: (listener: string) => string, revision?: number): { name: string; href: string } {
-  const { listener, route, routeKind } = stats.spec ?? {};
-  if (listener) return { name: `Listener ${labelOf(statsKey(stats))}`, href: formatPlace(["gateways"], { search: listener.gateway === "*" ? listener.name?.slice(1) : statsKey(stats) }) };
-  if (route) return { name: `${routeKind ?? "Route"} ${route}`, href: serviceUrl(route, routeKind) };
-  if (stats.spec?.scope === "Cluster") return { name: "Cluster", href: revision ? formatPlace(["history"], { search: String(revision) }) : "#/bans" };
-  const namespace = stats.metadata?.namespace;
-  return { name: `Namespace ${namespace}`, href: formatPlace([revision ? "history" : "certificates"], { search: `${namespace}/` }) };
+function subjectOf({ object, reason, revision }: Problem, labelOf: (listener: string) => string): { name: string; href: string } {
+  const { kind = "", namespace, name = "" } = object ?? {};
+  const qualified = namespace && kind !== "Namespace" ? `${namespace}/${name}` : name;
+  const label = `${kind} ${kind === "Listener" ? labelOf(qualified) : qualified}`.trim();
+  if (kind.endsWith("Route")) return { name: label, href: serviceUrl(qualified, kind) };
+  if (kind === "Listener") return { name: label, href: formatPlace(["gateways"], { search: qualified }) };
+  if (revision) return { name: label, href: formatPlace(["history"], { search: String(revision) }) };
+  const page = PAGES[kind];
+  return { name: label, href: page ? formatPlace([page], { search: name }) : reason === "AllClientsBanned" ? "#/bans" : "#/cluster" };
 }
 
-/** Renders nothing without problems. */
-export function Problems() {
-  const { data, error } = usePolledList<TrafficStats>(resources.trafficStats, useNamespace(), { fieldSelector: "spec.scope!=Endpoint" });
+/** Renders nothing without problems. `kinds` narrows the list to the cluster's objects of those kinds. */
+export function Problems({ kinds }: { kinds?: string[] }) {
+  const selected = useNamespace();
+  const { data, error } = usePolledList<Problem>(resources.problem, kinds ? undefined : selected);
   const labelOf = useListenerLabels();
-  const problems = problemsOf(data?.items ?? []);
+  const problems = (data?.items ?? []).filter(({ object }) => kinds?.includes(object?.kind ?? "") ?? true);
   return (
     <>
       <Fault error={error} what="Failed to check for problems." />
       {problems.length > 0 && (
         <Card title={counted(problems.length, "problem")}>
-          <Listing items={problems} what="problems" text={({ reason, message, affected }) => [reason, message, ...affected.map((stats) => subjectOf(stats, labelOf).name)].join(" ")} size={PAGE_SIZE}>
+          <Listing items={byCause(problems)} what="problems" text={(row) => row.flatMap((one) => [one.reason, one.cause, subjectOf(one, labelOf).name]).join(" ")} size={PAGE_SIZE}>
             {(shown) => (
               <ul className="stack tight" aria-label="Problems">
-                {shown.map((problem) => (
-                  <Row key={`${problem.reason} ${problem.message} ${problem.revision}`} problem={problem} labelOf={labelOf} />
+                {shown.map((row) => (
+                  <Row key={`${row[0]?.metadata?.uid} ${row[0]?.cause}`} problems={row} labelOf={labelOf} />
                 ))}
               </ul>
             )}
@@ -70,24 +75,27 @@ export function Problems() {
   );
 }
 
-function Row({ problem: { reason, message, revision, affected }, labelOf }: { problem: Problem; labelOf: (listener: string) => string }) {
-  const subjects = affected.slice(0, MAX_NAMED).map((stats) => subjectOf(stats, labelOf, revision));
-  const mayWrite = useMayConfigure(affected[0]?.metadata?.namespace);
-  const routes = affected.flatMap(({ spec }) => spec?.route ?? []);
-  const isOutage = revision !== undefined || affected.some(({ status }) => status?.state === "Down");
+function Row({ problems, labelOf }: { problems: Problem[]; labelOf: (listener: string) => string }) {
+  const { object, reason, cause, remedy = "", severity = "Error", since, revision } = problems[0] ?? {};
+  const mayWrite = useMayConfigure(object?.namespace);
+  const route = problems.length === 1 && object?.kind?.endsWith("Route") ? `${object.namespace}/${object.name}` : undefined;
   return (
-    <li className={isOutage ? "problem row said bad" : "problem row said"}>
+    <li className={`problem row said ${TONES[severity]}`}>
       <div className="grow">
         <strong>{reason}</strong>
-        {subjects.map(({ name, href }, index) => (
-          <Fragment key={href}>
-            {index === 0 ? " · " : ", "}
-            <a href={href}>{name}</a>
-          </Fragment>
-        ))}
-        {affected.length > MAX_NAMED && ` and ${affected.length - MAX_NAMED} more`}
+        {problems.slice(0, MAX_NAMED).map((problem, index) => {
+          const { name, href } = subjectOf(problem, labelOf);
+          return (
+            <Fragment key={name}>
+              {index === 0 ? " · " : ", "}
+              <a href={href}>{name}</a>
+            </Fragment>
+          );
+        })}
+        {problems.length > MAX_NAMED && ` and ${problems.length - MAX_NAMED} more`}
+        <span className="small">{` · ${severity.toLowerCase()}${since ? ` since ${moment(since)}` : ""}`}</span>
         <div>
-          <Message text={message} route={routes.length === 1 ? routes[0] : undefined} />
+          <Message text={`${cause}; ${remedy}`} route={route} />
         </div>
       </div>
       {revision !== undefined && mayWrite && <UndoButton revision={revision} />}

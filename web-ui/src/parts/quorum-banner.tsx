@@ -9,15 +9,16 @@ import { Icon } from "./icon";
 export function QuorumBanner({ mayListNodes }: { mayListNodes: boolean }) {
   const staleness = useStaleness();
   const warning = useStore(quorumWarning);
+  const reachesMajority = staleness && 2 * (staleness.reachableVoters ?? 0) > (staleness.voters ?? 0);
   const details = staleness
-    ? `This node reaches ${staleness.reachableVoters} of ${staleness.voters} voters. The data shown is from ${moment(staleness.since)}.`
+    ? `${reachesMajority ? "The other voters answer this node, but no leader reaches it" : `This node reaches ${staleness.reachableVoters} of ${staleness.voters} voters`}. The data shown is from ${moment(staleness.since)}.`
     : !mayListNodes && warning;
   if (!details) return null;
   return (
     <div className="banner" role="alert">
       <Icon name="warn" />
       <span>
-        <strong>No quorum.</strong> {details} Traffic continues with the last configuration.
+        <strong>{reachesMajority ? "No leader." : "No quorum."}</strong> {details} Traffic continues with the last configuration.
       </span>
     </div>
   );

@@ -7,6 +7,7 @@ import { chartData, groupByRoute, problemsFirst, severity } from "../state/stats
 import { NoServices } from "./add-service";
 import { Card, Fault, Segments, Stat, Warnings } from "./basics";
 import { Chart } from "./chart";
+import { useProblems } from "./problems";
 import { COLUMNS, StatsTable } from "./stats-table";
 
 /** Routes on the front page; more of them if they have problems. */
@@ -28,7 +29,7 @@ export function TrafficTiles({ children }: { children: ReactNode }) {
   const namespace = useNamespace();
   const totals = useTotals(namespace, DEFAULT_RANGE);
   const routes = useRouteStats(namespace, false).data?.items;
-  const problems = routes?.filter((route) => severity(route) > 0).length;
+  const problems = useProblems().data?.items;
   const total = totals.data?.items[0]?.status?.total;
   const { sessions = 0, errors = 0, bytesFromClient = 0, bytesFromEndpoint = 0 } = total?.rates ?? {};
   const within = namespace ? `in ${namespace}` : "in all namespaces";
@@ -38,8 +39,8 @@ export function TrafficTiles({ children }: { children: ReactNode }) {
       <Warnings texts={totals.data?.warnings ?? []} />
       <div className="stats">
         {children}
-        <Stat label="Services with problems" bad={Boolean(problems)} note={routes && `of ${counted(routes.length, "service")}`}>
-          {count(problems)}
+        <Stat label="Problems" bad={problems?.some((problem) => problem.severity !== "Info") === true} note={routes && `with ${counted(routes.length, "service")}`}>
+          {count(problems?.length)}
         </Stat>
         <Stat label="Error rate" bad={errors > 0} note={<a href="#/closed?show=errors">{errors > 0 && sessions >= errors ? `${share(errors, sessions)} of new sessions` : "recent errors"}</a>}>
           {perSecond(total && errors)}

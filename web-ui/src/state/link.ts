@@ -74,7 +74,7 @@ export function answered(): void {
 }
 
 export function warned(warnings: string[]): void {
-  const age = warnings.flatMap((warning) => /^no quorum: .*; its (data .*)$/.exec(warning)?.[1] ?? [])[0];
+  const age = warnings.flatMap((warning) => /^no (?:quorum|leader): .*; its (data .*)$/.exec(warning)?.[1] ?? [])[0];
   quorumWarning.set(age && `The ${age}.`);
 }
 

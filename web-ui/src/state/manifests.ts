@@ -210,17 +210,17 @@ export interface Attempt extends Omit<Written, "objects"> {
   all: Tried[];
 }
 
+export function compared(part: Part, was: Thing | undefined, becomes: Thing | undefined): Tried {
+  const lines = diff(was ? readable(was) : "", becomes ? readable(becomes) : "");
+  return { part, is: !becomes ? "deleted" : !was ? "new" : differs(lines) ? "changed" : "same", becomes, lines };
+}
+
 /** What would become of the parts. Fails if any of them would be refused. */
 export async function attempt(parts: Part[], namespace: string, edited: Opened | undefined, signal: AbortSignal, writer = EDITOR): Promise<Attempt> {
   const before = new Map<string, Thing | undefined>();
-  const touched = [...parts, ...(writer.deletions ?? [])];
-  for (const part of touched) before.set(part.key, await stored(part, signal));
+  for (const part of parts) before.set(part.key, await stored(part, signal));
   const { objects, ...result } = await write(parts, namespace, edited, writer, signal);
-  const all = touched.map((part): Tried => {
-    const [was, becomes] = [before.get(part.key), objects.get(part.key)];
-    const lines = diff(was ? readable(was) : "", becomes ? readable(becomes) : "");
-    return { part, is: !becomes ? "deleted" : !was ? "new" : differs(lines) ? "changed" : "same", becomes, lines };
-  });
+  const all = parts.map((part) => compared(part, before.get(part.key), objects.get(part.key)));
   return { all, ...result };
 }
 

@@ -1,17 +1,19 @@
 // The fields of the policy forms. The API validates their values in a dry run.
 import { FORWARDING_MODES, endpoint, list } from "./expose-form";
-import { type Field, type Spec, type Values, choiceField, get, numberField, set, textField } from "./spec-fields";
+import { CHECK_TYPES } from "./field-table";
+import { type Field, type Spec, type Values, fieldsOf, get, set } from "./spec-fields";
 import { socket } from "./topology";
 
 const ACTIVE = "healthCheck.active";
-const PROBES = ["TCP", "TLS", "HTTP", "GRPC", "DNS", "UDP", "QUIC", "PostgreSQL", "MySQL", "Redis", "MQTT", "SMTP"];
+const backend = fieldsOf("Backend");
+const client = fieldsOf("ClientTrafficPolicy");
 /** The types that `tls` makes run over TLS. */
-const OVER_TLS = ["TCP", "HTTP", "GRPC", "Redis", "MQTT", "SMTP"];
+const OVER_TLS = ["TCP", "HTTP", "GRPC", "Galera", "Redis", "MQTT", "SMTP"];
 
 const probe: Field = {
   label: "Active check",
   hint: "The protocol of the probes.",
-  options: [["", "none"], ...PROBES.map((type): [string, string] => [type, type])],
+  options: [["", "none"], ...CHECK_TYPES.map((type): [string, string] => [type, type])],
   read: (spec) => (get(spec, ACTIVE) ? String(get(spec, `${ACTIVE}.type`) ?? "TCP") : ""),
   write(spec, type) {
     if (!type) return set(spec, ACTIVE, undefined);
@@ -19,7 +21,7 @@ const probe: Field = {
     set(spec, `${ACTIVE}.type`, type);
     // The API refuses the settings of another type.
     const keepsTls = OVER_TLS.includes(type) && before !== "TLS";
-    for (const other of PROBES) if (other !== type && !(other === "TLS" && keepsTls)) set(spec, `${ACTIVE}.${other.toLowerCase()}`, undefined);
+    for (const other of CHECK_TYPES) if (other !== type && !(other === "TLS" && keepsTls)) set(spec, `${ACTIVE}.${other.toLowerCase()}`, undefined);
   },
 };
 
@@ -27,21 +29,21 @@ const ofProbe = (field: Field, type?: string): Field => ({ ...field, when: (valu
 
 function payload(name: string, label: string, hint: string): Field {
   const path = `${ACTIVE}.udp.${name}`;
-  return ofProbe({ ...textField(`${path}.text`, label, hint), write: (spec, text) => set(spec, path, text ? { type: "Text", text } : undefined) }, "UDP");
+  return ofProbe({ ...backend.text(`${path}.text`, label, hint), write: (spec, text) => set(spec, path, text ? { type: "Text", text } : undefined) }, "UDP");
 }
 
 const health: Field[] = [
   probe,
-  ofProbe(textField(`${ACTIVE}.http.path`, "Path", "Default: /"), "HTTP"),
-  ofProbe(textField(`${ACTIVE}.dns.name`, "Zone", "Default: the root."), "DNS"),
-  ofProbe(textField(`${ACTIVE}.tls.hostname`, "Server name", "Sent as SNI. Default: none."), "TLS"),
+  ofProbe(backend.text(`${ACTIVE}.http.path`, "Path"), "HTTP"),
+  ofProbe(backend.text(`${ACTIVE}.dns.name`, "Zone"), "DNS"),
+  ofProbe(backend.text(`${ACTIVE}.tls.hostname`, "Server name", "Sent as SNI."), "TLS"),
   payload("send", "Request", "Text to send."),
   payload("receive", "Response", "Text that the reply must contain."),
-  ofProbe(textField(`${ACTIVE}.interval`, "Interval", "Default: 500ms")),
-  ofProbe(textField(`${ACTIVE}.timeout`, "Timeout", "Default: the interval.")),
-  ofProbe(numberField(`${ACTIVE}.unhealthyThreshold`, "Unhealthy threshold", "Failed probes in a row. Default: 3")),
-  ofProbe(numberField(`${ACTIVE}.healthyThreshold`, "Healthy threshold", "Passed probes in a row. Default: 2")),
-  ofProbe(numberField(`${ACTIVE}.overrides.port`, "Probe port", "Default: the endpoint’s.")),
+  ofProbe(backend.text(`${ACTIVE}.interval`, "Interval")),
+  ofProbe(backend.text(`${ACTIVE}.timeout`, "Timeout")),
+  ofProbe(backend.number(`${ACTIVE}.unhealthyThreshold`, "Unhealthy threshold", "Failed probes in a row.")),
+  ofProbe(backend.number(`${ACTIVE}.healthyThreshold`, "Healthy threshold", "Passed probes in a row.")),
+  ofProbe(backend.number(`${ACTIVE}.overrides.port`, "Probe port")),
   {
     label: "Passive check",
     hint: "Ejects endpoints whose sessions fail.",
@@ -53,28 +55,27 @@ const health: Field[] = [
 
 function rateLimit(scope: "listener" | "client"): Field[] {
   const path = `connection.rateLimit.${scope}`;
-  const rate = numberField(`${path}.connections`, `Rate per ${scope}`, "New connections and UDP flows.", path);
+  const rate = client.number(`${path}.connections`, `Rate per ${scope}`, "New connections and UDP flows.", path);
   const when = (values: Values) => Boolean(values[rate.label]?.trim());
   return [
     rate,
-    { ...choiceField(`${path}.unit`, `Unit of the ${scope} rate`, "", ["Second", "Minute", "Hour"]), when },
-    { ...numberField(`${path}.burst`, `Burst per ${scope}`, "Default: the rate."), when },
+    { ...client.choice(`${path}.unit`, `Unit of the ${scope} rate`), when },
+    { ...client.number(`${path}.burst`, `Burst per ${scope}`), when },
   ];
 }
 
-const SCOPES = ["Node", "Cluster"];
 const SCOPE_HINT = "Each node by itself, or all nodes together.";
 
 const limits: Field[] = [
-  numberField("connection.connectionLimit.value", "Connections per listener", "TCP and TLS. Default: unlimited."),
-  numberField("connection.connectionLimit.perClient", "Connections per client", "TCP and TLS. Default: unlimited."),
-  numberField("connection.connectionLimit.perRoute", "Connections per route", "TCP and TLS. Default: unlimited."),
-  choiceField("connection.connectionLimit.scope", "Scope of the connection limits", SCOPE_HINT, SCOPES),
+  client.number("connection.connectionLimit.value", "Connections per listener", "TCP and TLS."),
+  client.number("connection.connectionLimit.perClient", "Connections per client", "TCP and TLS."),
+  client.number("connection.connectionLimit.perRoute", "Connections per route", "TCP and TLS."),
+  client.choice("connection.connectionLimit.scope", "Scope of the connection limits", SCOPE_HINT),
   ...rateLimit("listener"),
   ...rateLimit("client"),
-  choiceField("connection.rateLimit.scope", "Scope of the rates", SCOPE_HINT, SCOPES),
-  numberField("udp.maxFlows", "UDP flows per listener", ""),
-  numberField("udp.maxFlowsPerClient", "UDP flows per client", ""),
+  client.choice("connection.rateLimit.scope", "Scope of the rates", SCOPE_HINT),
+  client.number("udp.maxFlows", "UDP flows per listener"),
+  client.number("udp.maxFlowsPerClient", "UDP flows per client"),
 ];
 
 interface Rule {
@@ -135,11 +136,11 @@ function endpoints(backup: boolean, label: string): Field {
 const standby = [
   endpoints(false, "Primary endpoints"),
   endpoints(true, "Standby endpoints"),
-  choiceField("standby.mode", "Standby mode", "All share the traffic, or the first that is up takes it.", ["All", "First"]),
-  choiceField("standby.failback", "Failback", "What happens to standby sessions when a primary is back.", ["Keep", "Close"]),
+  backend.choice("standby.mode", "Standby mode", "All share the traffic, or the first that is up takes it."),
+  backend.choice("standby.failback", "Failback", "What happens to standby sessions when a primary is back."),
 ];
 
-const forwarding: Field[] = [{ ...textField("forwarding.mode", "Mode", "Existing sessions keep their mode."), options: FORWARDING_MODES }];
+const forwarding: Field[] = [{ ...fieldsOf("BackendTrafficPolicy").text("forwarding.mode", "Mode"), hint: "Existing sessions keep their mode.", options: FORWARDING_MODES }];
 
 export const FORMS = {
   health: { title: "Health check", lead: "Every node probes each endpoint, and avoids those that fail.", fields: health },

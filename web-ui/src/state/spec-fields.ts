@@ -1,4 +1,5 @@
 // Form fields that read and write parts of a spec. Only changed fields are written, so settings that a form lacks are kept.
+import { type SettingsKind, settingOf } from "./field-table";
 
 export type Spec = Record<string, unknown>;
 
@@ -30,23 +31,27 @@ export function set(spec: Spec, path: string, value: unknown): void {
   else spec[name] = value;
 }
 
-export function textField(path: string, label: string, hint: string): Field {
-  return { label, hint, read: (spec) => String(get(spec, path) ?? ""), write: (spec, text) => set(spec, path, text || undefined) };
-}
-
-/** An empty field removes `section`. */
-export function numberField(path: string, label: string, hint: string, section = path): Field {
-  const write = (spec: Spec, text: string) => {
-    if (text === "") return set(spec, section, undefined);
-    if (!/^\d{1,15}$/.test(text)) throw new Error("Must be a whole number.");
-    set(spec, path, Number(text));
+/** The fields of one kind. Their defaults and choices come from the table of fields. */
+export function fieldsOf(kind: SettingsKind) {
+  const text = (path: string, label: string, lead = ""): Field => {
+    const usual = settingOf(kind, path).default;
+    const hint = usual === "required" ? lead : `${lead} Default: ${usual}.`.trim();
+    return { label, hint, read: (spec) => String(get(spec, path) ?? ""), write: (spec, typed) => set(spec, path, typed || undefined) };
   };
-  return { ...textField(path, label, hint), write };
-}
-
-/** The first choice is the API's default. */
-export function choiceField(path: string, label: string, hint: string, choices: string[]): Field {
-  return { ...textField(path, label, hint), options: choices.map((choice) => [choice, choice]), read: (spec) => String(get(spec, path) ?? choices[0]) };
+  /** An empty field removes `section`. */
+  const number = (path: string, label: string, lead = "", section = path): Field => {
+    const write = (spec: Spec, typed: string) => {
+      if (typed === "") return set(spec, section, undefined);
+      if (!/^\d{1,15}$/.test(typed)) throw new Error("Must be a whole number.");
+      set(spec, path, Number(typed));
+    };
+    return { ...text(path, label, lead), write };
+  };
+  const choice = (path: string, label: string, hint = ""): Field => {
+    const { default: usual, values } = settingOf(kind, path);
+    return { ...text(path, label), hint, options: values.map((value) => [value, value]), read: (spec) => String(get(spec, path) ?? usual) };
+  };
+  return { text, number, choice };
 }
 
 export const readFields = (fields: Field[], spec: Spec): Values => Object.fromEntries(fields.map((field) => [field.label, field.read(spec)]));
