@@ -1,6 +1,7 @@
 //! The `stream` servers of an nginx configuration.
 
 mod access;
+mod arguments;
 mod map;
 mod server;
 mod syntax;
@@ -57,6 +58,7 @@ pub(crate) fn translate(report: &Report<'_>, source: &Source, config: &mut Confi
         );
         report.warn(block.line, message);
     }
+    arguments::check(&root)?;
     let mut streams = root.all("stream");
     let workers = match root.last("worker_processes").map_or("1", Node::value) {
         "auto" => report.host.cpus(),
@@ -101,7 +103,7 @@ pub(crate) fn translate(report: &Report<'_>, source: &Source, config: &mut Confi
     Ok(())
 }
 
-/// Fails for what nginx rejects too: an unknown or repeated directive, and one that has run into the next for want of a semicolon.
+/// Fails for what nginx rejects too: an unknown or repeated directive.
 fn check_block(report: &Report<'_>, block: &Node) -> Result<(), Problem> {
     block.check_children(report, TRANSLATED, DROPPED)?;
     let mut seen = BTreeSet::new();
@@ -116,17 +118,6 @@ fn check_block(report: &Report<'_>, block: &Node) -> Result<(), Problem> {
             return Err(Problem::new(
                 child.line,
                 format!("this `{name}` is a duplicate; remove one"),
-            ));
-        }
-        let mut later = child
-            .words
-            .iter()
-            .skip(2)
-            .filter(|_| !is_one_of(name, "listen log_format"));
-        if let Some(next) = later.find(|word| is_one_of(word, TRANSLATED) || is_one_of(word, DROPPED)) {
-            return Err(Problem::new(
-                child.line,
-                format!("`{name}` lacks its semicolon before `{next}`"),
             ));
         }
     }

@@ -47,7 +47,6 @@ fn changes_of_behaviour_are_errors() {
         (Format::Haproxy, listen("mode http\nstats enable\nredirect scheme https"), "needs HTTP"),
         (Format::Haproxy, listen("server a db.example:1 resolvers missing"), "no resolvers section"),
         (Format::Haproxy, format!("global\nListen lost\n{}", listen(two)), "lower case"),
-        (Format::Haproxy, format!("global\nmaxsessrate 5\n{}", listen(two)), "`maxsessrate`"),
         (Format::Haproxy, listen(two).repeat(2), "rename one"),
         (Format::Nginx, nginx("listen [::]:1;"), "only for IPv6"),
         (Format::Nginx, nginx("listen 1; proxy_download_rate 1k;"), "`proxy_download_rate`"),
@@ -186,4 +185,22 @@ fn sessions_leave_a_sorry_server() {
 fn a_page_may_redirect_to_itself() {
     let page = "frontend page\nbind :9000\nmode http\nstats enable\nhttp-request redirect location /stats\n";
     complete(&format!("{page}{}", listen("server a 10.0.0.1:1")));
+}
+
+#[test]
+fn a_missing_semicolon_in_nginx_is_a_syntax_error() {
+    let text = "worker_processes 1;\nevents {}\nstream {\nupstream pool {\nzone pool 64k;\nleast_conn;\nserver 10.0.0.1:1;\nserver 10.0.0.2:1 weight=2;\n\
+                server 10.0.0.3:1;\n}\nproxy_timeout 1m;\nserver {\nproxy_connect_timeout 1s;\nproxy_pass pool;\nlisten 7000;\n}\n}\n";
+    let import = |text: &str| {
+        let file = File {
+            name: "nginx.conf",
+            bytes: text.as_bytes(),
+        };
+        guideway_import::import(Format::Nginx, file, &Options::default(), &Files)
+    };
+    assert!(import(text).expect("a valid file").left_out.is_empty());
+    for (index, _) in text.match_indices(';') {
+        let error = import(&format!("{}{}", &text[..index], &text[index + 1..])).expect_err(&text[..index]);
+        assert_eq!(error.line, text[..index].lines().count(), "{error:?}");
+    }
 }

@@ -34,17 +34,18 @@ pub(super) fn of(context: &Context<'_>, proxy: &Proxy<'_>, bind: &Bind, port: u1
         None,
     );
     add(&section.line.to_string(), &section.name, connections, rate);
-    // HAProxy keeps the first.
-    let global = context
-        .config
-        .named("global", "")
-        .iter()
-        .flat_map(|global| global.all("maxconn"))
-        .next();
-    if let Some(global) = positive(global)? {
+    // HAProxy keeps the first of each.
+    let sections = context.config.named("global", "");
+    let global = |keyword| positive(sections.iter().flat_map(|global| global.all(keyword)).next());
+    // In TCP mode, each connection is one session.
+    let (connections, rate) = (
+        global("maxconn")?,
+        global("maxconnrate")?.into_iter().chain(global("maxsessrate")?).min(),
+    );
+    if connections.or(rate).is_some() {
         // Named after the first service, so that another file's limit has another name.
         let first = context.first_service.get_or_init(|| section.name.clone());
-        add("global", &format!("{first}-global"), Some(global), None);
+        add("global", &format!("{first}-global"), connections, rate);
     }
     Ok(limits)
 }

@@ -293,10 +293,20 @@ impl<'a> Backend<'a> {
         if !self.translated.set_limits(&limits) {
             return Ok(());
         }
-        let queued = shared_limit(&self.servers, "maxqueue")?.unwrap_or(i32::MAX.unsigned_abs());
+        // `maxqueue` bounds only the clients that wait for one particular server. The others go on to the backend's queue, which has no bound.
+        for server in &self.servers {
+            if server.options.number("maxqueue")?.is_some_and(|limit| limit > 0)
+                && self.translated.affinity_table.is_some()
+            {
+                context.warn_once(
+                    server.line,
+                    "`maxqueue` is not translated: it does not limit how many clients wait for their own server",
+                );
+            }
+        }
         let timeout = Time::of(proxy, "timeout queue")?.or(Time::of(proxy, "timeout connect")?);
         let breaker = &mut self.translated.policy["circuitBreaker"];
-        breaker["maxPendingRequests"] = json!(queued);
+        breaker["maxPendingRequests"] = json!(i32::MAX);
         breaker["queueTimeout"] =
             json!(timeout.map_or_else(|| units::duration(HOUR_MS), |time| time.within(context, 1..=HOUR_MS)));
         Ok(())
@@ -365,19 +375,4 @@ pub(crate) fn stick_table<'a>(context: &Context<'a>, name: &str) -> Option<State
 /// Whether a sample is the same for all clients of a service.
 fn is_constant(sample: &str) -> bool {
     is_one_of(sample, "dst be_id be_name always_true") || sample.starts_with("int(")
-}
-
-/// A route has one queue length for all of its endpoints.
-fn shared_limit(servers: &[Server<'_>], name: &str) -> Result<Option<u32>, Problem> {
-    let mut shared = None;
-    for server in servers {
-        let limit = server.options.number(name)?.filter(|limit| *limit > 0);
-        if *shared.get_or_insert(limit) != limit {
-            return Err(Problem::new(
-                server.line,
-                format!("the servers differ in `{name}`; make them equal"),
-            ));
-        }
-    }
-    Ok(shared.flatten())
 }

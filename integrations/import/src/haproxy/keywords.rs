@@ -67,8 +67,24 @@ const GLOBAL: &str = "anonkey busy-polling ca-base chroot close-spread-time clus
                       maxzlibmem mworker-max-reloads nbproc nbthread no node noepoll nogetaddrinfo nokqueue nopoll noreuseport \
                       nosplice numa-cpu-mapping pidfile presetenv quiet server-state-base server-state-file set-dumpable setenv \
                       spread-checks ssl-dh-param-file ssl-engine ssl-mode-async ssl-server-verify stats strict-limits thread-group \
-                      thread-groups uid ulimit-n unix-bind user zero-warning";
-const GLOBAL_PREFIXES: [&str; 4] = ["httpclient.", "profiling.", "ssl-default-", "tune."];
+                      thread-groups uid ulimit-n unix-bind user zero-warning \
+                      cpu-affinity cpu-policy cpu-set force-cfg-parser-pause max-threads-per-group maxconnrate maxsessrate \
+                      no-memory-trimming no-quic noevports noktls prealloc-fd setcap shm-stats-file shm-stats-file-max-objects \
+                      ssl-propquery ssl-provider ssl-provider-path stats-file warn-blocked-traffic-after";
+const GLOBAL_PREFIXES: [&str; 7] = [
+    "h1-",
+    "h2-",
+    "harden.",
+    "httpclient.",
+    "profiling.",
+    "ssl-default-",
+    "tune.",
+];
+
+/// Keywords of `global` that are not translated, and change only limits or details of TLS and the PROXY protocol. Each gets a warning.
+pub(super) const GLOBAL_WARNED: &str = "dns-accept-family issuers-chain-path key-base limited-quic maxsslconn maxsslrate ocsp-update.mode \
+                                        pp2-never-send-local ssl-load-extra-del-ext ssl-load-extra-files ssl-security-level \
+                                        ssl-skip-self-issued-ca";
 
 /// The keywords of the other sections that files usually have. A misspelt section header would hide a service in one of them.
 const OTHER_SECTIONS: [(&str, &str); 7] = [
@@ -120,7 +136,9 @@ fn find(parent: &str, word: &str) -> Effect {
 /// Whether a section other than a proxy or `defaults` may have this keyword.
 pub(super) fn is_allowed(kind: &str, keyword: &str) -> bool {
     if kind == "global" {
-        return is_one_of(keyword, GLOBAL) || GLOBAL_PREFIXES.iter().any(|prefix| keyword.starts_with(prefix));
+        return is_one_of(keyword, GLOBAL)
+            || is_one_of(keyword, GLOBAL_WARNED)
+            || GLOBAL_PREFIXES.iter().any(|prefix| keyword.starts_with(prefix));
     }
     let known = OTHER_SECTIONS.iter().find(|(name, _)| *name == kind);
     known.is_none_or(|(_, keywords)| is_one_of(keyword, keywords))

@@ -100,6 +100,7 @@ fn report_directives(context: &Context<'_>, section: &Section) {
         match name.as_str() {
             "setenv" | "presetenv" => {}
             _ if is_for_left_out => {}
+            _ if is_one_of(&name, keywords::GLOBAL_WARNED) => context.warn(line, format!("`{name}` is not translated")),
             _ => context.skip(line, &name),
         }
     }

@@ -32,7 +32,7 @@ fn server_options_become_fields() {
     assert_eq!(policy["timeout"]["tcp"]["idleTimeout"], "24h");
     assert_eq!(
         policy["circuitBreaker"],
-        json!({"perEndpoint": {"maxConnections": 10}, "maxPendingRequests": 5, "queueTimeout": "1h"})
+        json!({"perEndpoint": {"maxConnections": 10}, "maxPendingRequests": i32::MAX, "queueTimeout": "1h"})
     );
 }
 

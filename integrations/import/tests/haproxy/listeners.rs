@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::{CERTIFICATE, KEY, complete, find, spec};
+use crate::{CERTIFICATE, KEY, complete, find, listen, spec};
 
 #[test]
 fn a_port_is_served_only_on_its_own_addresses() {
@@ -160,4 +160,27 @@ fn undotted_suffix_must_make_no_difference() {
     assert!(import.diagnostics[0].message.contains("the suffix .shop.example"));
     let import = file("use_backend b if { req.ssl_sni -m end .example }");
     assert_eq!(spec(&import, "TLSRoute", "b")["hostnames"], json!(["*.example"]));
+}
+
+#[test]
+fn global_rates_become_an_accept_limit_and_other_keywords_do_not_fail() {
+    let import = complete(&format!(
+        "global\nmaxconnrate 100\nmaxsessrate 50\nmaxsslconn 9\ncpu-policy performance\n{}",
+        listen("server a 10.0.0.1:1")
+    ));
+    let policy = import
+        .objects
+        .iter()
+        .find(|object| object["kind"] == "ClientTrafficPolicy")
+        .expect("a policy");
+    assert_eq!(
+        policy["spec"]["connection"]["acceptLimits"],
+        json!([{"name": "db-global", "connectionsPerSecond": 50}])
+    );
+    assert!(
+        import
+            .diagnostics
+            .iter()
+            .any(|found| found.line == 4 && found.message.contains("maxsslconn"))
+    );
 }
