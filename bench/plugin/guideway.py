@@ -270,7 +270,8 @@ class Guideway(Proxy):
 
     def reload(self, s, run):
         number, route = len(s.routes) - 1, s.routes[-1]
-        Api.of(s.work).apply(manifests(number, s.mode, route.listen, route.backends, everywhere=self.nodes > 1, guarded=self.guarded))
+        Api.of(s.work).apply(manifests(number, s.mode, route.listen, route.backends, everywhere=self.nodes > 1, guarded=self.guarded,
+                                       certificate=s.certificate()))
         port = split(route.listen)[1]
         for node in range(2, self.nodes + 1):
             wait(f"the route on node {node}", lambda node=node: answers(f"127.0.0.{node}", port))

@@ -1,4 +1,4 @@
-//! Clients of a proxy that terminates TLS: full handshakes, resumed handshakes and downloads.
+//! Clients of a proxy that terminates TLS: full handshakes, resumed handshakes, requests and downloads.
 //!
 //! They offer only TLS 1.3, X25519 and AES-128-GCM, so every proxy does the same cryptography.
 use crate::args::Args;
@@ -10,6 +10,7 @@ use rustls::client::Resumption;
 use rustls::crypto::{ring, CryptoProvider};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, HandshakeKind, StreamOwned};
+use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::os::fd::AsRawFd;
@@ -144,6 +145,59 @@ pub fn handshakes(a: &Args) {
     let (wall, cpu) = meter.stop();
     say(&format!(
         "{{\"n\":{},\"resumed\":{resumed},\"failed\":{failed},\"per_s\":{:.1},{},{cpu}}}",
+        latency.n,
+        latency.n as f64 / wall,
+        latency.json()
+    ));
+}
+
+/// 64-byte requests and responses on kept-alive connections: one at a time on each, or `--rate` a second in all. A request that finds
+/// no free connection waits for one, which counts toward its latency.
+pub fn requests(a: &Args) {
+    const BYTES: usize = 64;
+    let (config, mut ep, rate) = (config(false), Ep::new(), a.n("rate", 0.0));
+    let mut streams = Vec::new();
+    for token in 0..a.n("conns", 100.0) as u64 {
+        let stream = connect(a, &config).expect("handshake");
+        stream.sock.set_nonblocking(true).unwrap();
+        ep.add(stream.sock.as_raw_fd(), IN, token);
+        streams.push((stream, 0, 0));
+    }
+    say("{\"started\":true}");
+    let (mut free, mut due) = (VecDeque::from_iter(0..streams.len()), VecDeque::new());
+    let (mut latency, meter, start, mut issued) = (Hist::new(), Meter::start(a), now_ns(), 0);
+    while now_ns() < start + (a.n("secs", 3.0) * 1e9) as u64 {
+        let now = now_ns();
+        let count = match rate > 0.0 {
+            true => (rate * (now - start) as f64 / 1e9) as usize - issued,
+            false => free.len(),
+        };
+        due.extend(std::iter::repeat_n(now, count));
+        issued += count;
+        while let (Some(&index), Some(&began)) = (free.front(), due.front()) {
+            free.pop_front();
+            due.pop_front();
+            let (stream, since, missing) = &mut streams[index];
+            (*since, *missing) = (began, BYTES);
+            stream.conn.writer().write_all(&[0; BYTES]).expect("a request");
+            stream.conn.write_tls(&mut stream.sock).expect("a request");
+        }
+        for (token, _) in ep.wait(1) {
+            let (stream, since, missing) = &mut streams[token as usize];
+            receive(&mut stream.conn, &mut stream.sock).expect("a response");
+            let Ok(bytes) = stream.conn.reader().read(&mut [0; BYTES]) else {
+                continue;
+            };
+            *missing -= bytes;
+            if *missing == 0 {
+                latency.add(now_ns() - *since);
+                free.push_back(token as usize);
+            }
+        }
+    }
+    let (wall, cpu) = meter.stop();
+    say(&format!(
+        "{{\"n\":{},\"per_s\":{:.1},{},{cpu}}}",
         latency.n,
         latency.n as f64 / wall,
         latency.json()
