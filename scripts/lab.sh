@@ -6,11 +6,11 @@ source scripts/go-flags.sh
 
 lab_packages=(
   # Hosts and networks.
-  bird2 ca-certificates curl dbus-daemon ethtool firewalld frr iproute2 netcat-openbsd nftables openssl systemd tcpdump
+  bird2 ca-certificates curl dbus-daemon ethtool firewalld frr iproute2 libnss3-tools netcat-openbsd nftables openssl systemd tcpdump
   # Servers and their clients.
   bind9 bind9-dnsutils chromium chrony etcd-server fail2ban freeradius freeradius-utils galera-4 mariadb-server mosquitto mosquitto-clients
   ngtcp2-client ngtcp2-server patroni postfix postgresql prometheus python3 python3-etcd python3-grpcio python3-venv redis-server rsync
-  rsyslog rsyslog-gnutls sip-tester strongswan-charon strongswan-swanctl
+  libnfs-utils nfs-ganesha nfs-ganesha-mem pgbouncer rsyslog rsyslog-gnutls sip-tester strongswan-charon strongswan-swanctl
   # The load balancers that imports are compared with.
   haproxy keepalived libnginx-mod-stream nginx
   # Packages and containers.
@@ -29,16 +29,20 @@ install_tools() {
 # Tests in a network namespace cannot download these.
 install_clients() {
   local client
+  # Debian 12 has an OpenSSH without PerSourcePenalties.
+  OPENSSH_BIN=$(dirname "$(scripts/conda.sh sshd openssh=9.9p1)")
+  export OPENSSH_BIN
   for client in aioquic pebble gateway-api; do
     "scripts/$client.sh" >/dev/null
   done
 }
 
-# KUBERNETES_BIN may name a directory with kube-apiserver, kube-controller-manager and etcd.
+# KUBERNETES_BIN may name a directory with kube-apiserver, kube-controller-manager, kube-proxy and etcd.
 install_kubernetes() {
   local server
+  scripts/apt.sh iptables
   if [[ -z ${KUBERNETES_BIN:-} ]]; then
-    server=$(scripts/conda.sh kube-apiserver kubernetes-server=1.34.3 etcd)
+    server=$(scripts/conda.sh kube-proxy kubernetes-server=1.34.3 kubernetes-node=1.34.3 etcd)
     KUBERNETES_BIN=${server%/*}
   fi
   GATEWAY_API_DIR=$(scripts/gateway-api.sh)

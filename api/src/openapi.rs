@@ -102,6 +102,7 @@ fn build(group: &str, version: &str) -> Value {
         operations::add(&resource, version, &path_of(group, version), &mut paths);
         schemas::add(&resource, version, &mut schemas);
     }
+    schemas.values_mut().for_each(schemas::rename_composite_defaults);
     json!({
         "openapi": "3.0.0",
         "info": { "title": "Guideway", "version": version },

@@ -6,7 +6,7 @@
 mod proxy;
 mod site;
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU16, Ordering};
 
@@ -37,6 +37,7 @@ pub struct Kubernetes {
     /// kubectl as an administrator.
     pub kubectl: Kubectl,
     certificate: Certificate,
+    address: Ipv4Addr,
     port: u16,
     proxy_port: u16,
     server_arguments: Vec<String>,
@@ -68,8 +69,14 @@ pub fn words(line: &str) -> Vec<String> {
 impl Kubernetes {
     /// Starts a control plane without CRDs in the calling thread's network namespace.
     pub fn start() -> Kubernetes {
+        Kubernetes::start_on(Ipv4Addr::LOCALHOST)
+    }
+
+    /// [`Kubernetes::start`] with the API server on an address that other namespaces reach.
+    pub fn start_on(address: Ipv4Addr) -> Kubernetes {
+        let commands = CERTIFICATE.replace("127.0.0.1", &address.to_string());
         let folder = tempfile::tempdir().expect("a temporary directory");
-        let certificate = Certificate::by_commands(folder.path(), "kubernetes", CERTIFICATE);
+        let certificate = Certificate::by_commands(folder.path(), "kubernetes", &commands);
         let (root, crt, key) = (
             folder.path().display(),
             certificate.certificate.display(),
@@ -82,11 +89,11 @@ impl Kubernetes {
              --advertise-client-urls=http://127.0.0.1:{clients} --listen-peer-urls=http://127.0.0.1:{peers}"
         ));
         let server_arguments = words(&format!(
-            "--etcd-servers=http://127.0.0.1:{clients} --bind-address=127.0.0.1 --secure-port={port} \
+            "--etcd-servers=http://127.0.0.1:{clients} --bind-address={address} --secure-port={port} \
              --advertise-address=192.0.2.1 --endpoint-reconciler-type=none --tls-cert-file={crt} --tls-private-key-file={key} \
              --token-auth-file={root}/tokens.csv --authorization-mode=RBAC --service-account-issuer=https://kubernetes.test \
-             --service-account-key-file={crt} --service-account-signing-key-file={key} --service-cluster-ip-range=10.96.0.0/16 \
-             --disable-admission-plugins=ServiceAccount --enable-priority-and-fairness=false"
+             --service-account-key-file={crt} --service-account-signing-key-file={key} \
+             --service-cluster-ip-range=10.96.0.0/16,fd00:96::/112 --disable-admission-plugins=ServiceAccount --enable-priority-and-fairness=false"
         ));
         let controllers = words(&format!(
             "--kubeconfig={root}/admin --controllers=endpointslice-controller,serviceaccount-token-controller --leader-elect=false \
@@ -97,6 +104,7 @@ impl Kubernetes {
             api: Api::new(&format!("http://127.0.0.1:{proxy_port}")),
             kubectl: Kubectl::new(&folder.path().join("admin")),
             certificate,
+            address,
             port,
             proxy_port,
             server_arguments,
@@ -187,7 +195,7 @@ impl Kubernetes {
         let cluster = match proxy {
             Some(proxy) => json!({"server": format!("http://127.0.0.1:{}", proxy.port())}),
             None => json!({
-                "server": format!("https://127.0.0.1:{}", self.port),
+                "server": format!("https://{}:{}", self.address, self.port),
                 "certificate-authority-data": STANDARD.encode(authority),
             }),
         };

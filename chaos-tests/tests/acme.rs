@@ -3,6 +3,7 @@
 //!
 //! Needs BIND, Go and the tools: curl and openssl.
 
+mod api;
 mod dns;
 mod http;
 mod renewal;

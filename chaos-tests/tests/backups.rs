@@ -155,6 +155,36 @@ fn verify_needs_an_intact_backup_and_its_keys() {
 }
 
 #[test]
+fn backup_from_standard_output_is_restored_without_a_configuration_file() {
+    let (folder, addresses) = (tempfile::tempdir().expect("a directory"), Addresses::claim());
+    let mut node = Member::prepare(folder.path(), "old", addresses.base());
+    node.enrol(None);
+    node.start();
+    let taken = node
+        .command(&["backup", "--to", "-"])
+        .current_dir(folder.path())
+        .output();
+    let (file, config) = (folder.path().join("cluster.backup"), folder.path().join("new.toml"));
+    std::fs::write(&file, taken.expect("a backup").stdout).expect("written");
+    assert!(!folder.path().join("-").exists());
+
+    let mut restore = Command::new(binary::guideway());
+    restore.args([
+        "restore",
+        "--name",
+        "new",
+        "--address",
+        &addresses.endpoint(0).to_string(),
+    ]);
+    restore.arg("--from").arg(&file).arg("--config").arg(&config);
+    restore.arg("--data-dir").arg(folder.path().join("data"));
+    program::run(&mut restore).expect("it is restored");
+    let written = std::fs::read_to_string(&config).expect("a configuration file");
+    assert!(written.contains("\"new\""), "{written}");
+    guideway_chaos_tests::member::guideway(&config, &["check-config"]).expect("it is valid");
+}
+
+#[test]
 fn backups_of_releases_verify() {
     for version in ["0.1.0", "0.2.0"] {
         let release = guideway_chaos_tests::repository::root()

@@ -209,7 +209,7 @@ fn a_conflict_changes_nothing() {
         (
             2,
             format!("web --port {other} --to {to} --check ping"),
-            "must be tcp, tls",
+            "must be tcp, http",
         ),
         (
             2,

@@ -6,6 +6,7 @@
 mod api_servers;
 mod conditions;
 mod dashboard;
+mod direct_return;
 mod external_name;
 mod faults;
 mod migration;

@@ -123,6 +123,7 @@ mod safe_changes;
 mod sandboxed_operations;
 mod scenarios;
 mod sealed_secrets;
+mod server_guides;
 mod servers;
 mod session_pages;
 mod session_tickets;

@@ -6,6 +6,8 @@
 //!
 //! Needs root, which makes network namespaces, and PostgreSQL, and the tools: ip.
 
+mod on_call;
+
 use std::net::SocketAddr;
 use std::path::Path;
 

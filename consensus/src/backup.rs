@@ -183,6 +183,14 @@ impl Backup {
         decode(path, &bytes)
     }
 
+    /// Reads and verifies a backup in memory; `path` names it in errors.
+    ///
+    /// # Errors
+    /// It is damaged, or of an unknown version.
+    pub fn decode(path: &Path, bytes: &[u8]) -> Result<Backup, BackupError> {
+        decode(path, bytes)
+    }
+
     /// The members at the time of the backup.
     pub fn members(&self) -> impl Iterator<Item = (NodeId, &str)> {
         self.state.nodes().map(|(id, record)| (id, record.facts.name.as_str()))

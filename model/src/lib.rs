@@ -54,8 +54,8 @@ pub mod meta {
 /// Objects mirrored from Kubernetes.
 pub mod mirror {
     pub use guideway_resources::mirror::{
-        MIRRORED_KINDS, Mirror, OTHER_SOURCE, PREVIOUS_ADDRESSES, SOURCE_LABEL, mirrored_from, mirrored_uid,
-        previous_addresses, source_of,
+        DIRECT_RETURN, MIRRORED_KINDS, Mirror, OTHER_SOURCE, PREVIOUS_ADDRESSES, SOURCE_LABEL, has_direct_return,
+        mirrored_from, mirrored_uid, previous_addresses, source_of,
     };
 }
 
@@ -108,7 +108,9 @@ pub mod rbac {
 
     /// The built-in ClusterRoles.
     pub mod built_in {
-        pub use guideway_state::built_in_roles::{BUILT_IN_ROLES, MONITORING_ROLE, is_viewed, rules_of};
+        pub use guideway_state::built_in_roles::{
+            ADDED_ROLES, BUILT_IN_ROLES, MAINTAINER_ROLE, MONITORING_ROLE, is_viewed, rules_of,
+        };
     }
 }
 
@@ -126,9 +128,10 @@ pub mod status {
     /// Condition types.
     pub mod condition {
         pub use guideway_status::condition::{
-            ACCEPTED, ANNOUNCED, BALANCED, CONFLICTED, DRAINED, FAILOVER_READY, HEALTHY, INSECURE_FRONTEND_VALIDATION,
-            LOAD_BALANCER_READY, NO_ENDPOINT_SLICES, OVERLAPPING_TLS_CONFIG, PARTIALLY_INVALID, PROGRAMMED,
-            RESOLVED_REFS, SUPERSEDED, SUPPORTED_VERSION, SURVIVES_NODE_LOSS, UP_TO_DATE,
+            ACCEPTED, ANNOUNCED, BALANCED, CLIENT_ADDRESS_PRESERVED, CONFLICTED, DRAINED, FAILOVER_READY, HEALTHY,
+            INSECURE_FRONTEND_VALIDATION, LOAD_BALANCER_READY, NO_ENDPOINT_SLICES, OVERLAPPING_TLS_CONFIG,
+            PARTIALLY_INVALID, PROGRAMMED, RESOLVED_REFS, SUPERSEDED, SUPPORTED_VERSION, SURVIVES_NODE_LOSS,
+            UP_TO_DATE,
         };
     }
 }

@@ -1,6 +1,7 @@
 //! The tasks that reconcile this node with the replicated state.
 
 pub(crate) mod acme;
+pub(crate) mod api_certificates;
 pub(crate) mod backups;
 pub(crate) mod bans;
 pub(crate) mod binds;

@@ -93,6 +93,14 @@ impl Claims {
         {
             return Err(IdTokenError::Malformed(format!("missing field `{claim}`")));
         }
+        let is_other = |claim: &&str| {
+            self.0
+                .get(*claim)
+                .is_some_and(|value| !value.is_number() && !value.is_null())
+        };
+        if let Some(claim) = ["exp", "iat", "nbf"].into_iter().find(is_other) {
+            return Err(IdTokenError::claim(claim, "must be a number of seconds"));
+        }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         if self.0["exp"].as_f64().is_none_or(|end| end <= now.as_secs_f64()) {
             return Err(IdTokenError::Expired);
@@ -214,6 +222,17 @@ mod tests {
         provider.spec.username_claim = Some("sub".to_owned());
         let identity = claims(&json!({"sub": "7", "email_verified": false})).identity(&provider);
         assert_eq!(identity.expect("an identity").user, "corp:7");
+    }
+
+    #[test]
+    fn times_must_be_numbers() {
+        let valid = json!({"sub": "a", "aud": "b", "exp": 1e11, "iat": 1, "nbf": 1.5});
+        assert_eq!(claims(&valid).check(&["b"]), Ok(()));
+        for name in ["exp", "iat", "nbf"] {
+            let mut payload = valid.clone();
+            payload[name] = json!("99999999999");
+            assert!(matches!(claims(&payload).check(&["b"]), Err(IdTokenError::Claim { claim, .. }) if claim == name));
+        }
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The grants that yield an ID token: authorization code with PKCE (RFC 7636), device (RFC 8628) and refresh.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
@@ -21,6 +22,14 @@ use crate::provider::Provider;
 const POLL_SECONDS: u32 = 5;
 /// While the provider is unreachable, the interval doubles up to this.
 const MAX_BACKOFF_SECONDS: u32 = 10;
+
+/// The error codes that say nothing about a grant.
+const TRANSIENT: [&str; 4] = [
+    "server_error",
+    "temporarily_unavailable",
+    "slow_down",
+    "too_many_requests",
+];
 
 /// The scope of a refresh token that outlives the user's session at the provider.
 pub const OFFLINE_ACCESS: &str = "offline_access";
@@ -115,6 +124,17 @@ impl Provider {
 
     /// The URL at which the user signs in. The scope `openid` is implied.
     pub fn authorization_url(&self, client_id: &str, request: &Authorization, scopes: &[String]) -> String {
+        self.authorization_url_with(client_id, request, scopes, &BTreeMap::new())
+    }
+
+    /// [`Provider::authorization_url`] with more parameters. An empty `prompt` removes the default one.
+    pub fn authorization_url_with(
+        &self,
+        client_id: &str,
+        request: &Authorization,
+        scopes: &[String],
+        parameters: &BTreeMap<String, String>,
+    ) -> String {
         let mut url = self.authorization_endpoint.clone();
         url.query_pairs_mut().extend_pairs([
             ("response_type", "code"),
@@ -127,9 +147,11 @@ impl Provider {
             ("nonce", &request.nonce),
         ]);
         // OpenID Connect Core, section 11.
-        if scopes.iter().any(|scope| scope == OFFLINE_ACCESS) {
+        if scopes.iter().any(|scope| scope == OFFLINE_ACCESS) && !parameters.contains_key("prompt") {
             url.query_pairs_mut().append_pair("prompt", "consent");
         }
+        url.query_pairs_mut()
+            .extend_pairs(parameters.iter().filter(|(_, value)| !value.is_empty()));
         url.into()
     }
 
@@ -211,10 +233,10 @@ impl Provider {
     }
 
     /// Redeems any client's refresh token, to learn whether its user is still signed in. Returns the new ID token and refresh token, which a
-    /// provider may both omit, or `None` if the grant has ended.
+    /// provider may both omit, or `None` if it refuses.
     ///
     /// # Errors
-    /// The provider is unreachable, or refuses for another reason.
+    /// The provider is unreachable, or reports a fault of its own.
     pub async fn revalidate(
         &self,
         client: Client<'_>,
@@ -222,7 +244,8 @@ impl Provider {
     ) -> Result<Option<(Option<String>, Option<String>)>, ProviderError> {
         let form = [("grant_type", "refresh_token"), ("refresh_token", refresh_token)];
         match self.post(self.token_endpoint()?, client, &form).await? {
-            Err(refusal) if refusal.error == "invalid_grant" => Ok(None),
+            // Providers differ in the code and the HTTP status. Dex sends `invalid_request`, with 400 or 500.
+            Err(refusal) if !TRANSIENT.contains(&refusal.error.as_str()) => Ok(None),
             response => parse(&response?).map(|tokens: TokenResponse| Some((tokens.id_token, tokens.refresh_token))),
         }
     }
@@ -256,7 +279,7 @@ impl Provider {
             .method("POST")
             .header(CONTENT_TYPE, "application/x-www-form-urlencoded");
         let mut form = form.to_vec();
-        match client.secret {
+        match client.secret.or(self.public_secret.as_deref()) {
             Some(secret) if has_basic => {
                 let encode = |text: &str| String::from_iter(form_urlencoded::byte_serialize(text.as_bytes()));
                 let credentials = BASE64_STANDARD.encode(format!("{}:{}", encode(client.id), encode(secret)));
@@ -271,6 +294,11 @@ impl Provider {
         let response = self.http.send(request, url, body).await?;
         match response.status() {
             hyper::StatusCode::OK => Ok(Ok(response.into_body())),
+            // A gateway in front of the provider may send JSON too.
+            status @ hyper::StatusCode::TOO_MANY_REQUESTS => Err(ProviderError::Unreachable {
+                url: url.to_owned(),
+                problem: format!("HTTP {status}"),
+            }),
             status => parse(response.body())
                 .map(Err)
                 .map_err(|_| ProviderError::Invalid(format!("HTTP {status} at {url}"))),

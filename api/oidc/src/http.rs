@@ -44,7 +44,7 @@ impl HttpClient {
             .body(Bytes::from(body))
         {
             Ok(request) => match self.0.send(request).await {
-                Ok(response) if response.status().is_server_error() => format!("HTTP {}", response.status()),
+                Ok(response) if is_fault(&response) => format!("HTTP {}", response.status()),
                 Ok(response) => return Ok(response),
                 Err(error) => describe(&error),
             },
@@ -53,6 +53,12 @@ impl HttpClient {
         let url = url.to_owned();
         Err(ProviderError::Unreachable { url, problem })
     }
+}
+
+/// Dex refuses a user whom its directory rejects with 500 and a client's error code.
+fn is_fault(response: &Response<Bytes>) -> bool {
+    let is_refusal = |body: serde_json::Value| body["error"].as_str().is_some_and(|code| code.starts_with("invalid_"));
+    response.status().is_server_error() && !(response.status() == 500 && parse(response.body()).is_ok_and(is_refusal))
 }
 
 pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ProviderError> {

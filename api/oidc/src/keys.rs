@@ -1,8 +1,9 @@
 //! A provider's signing keys (RFC 7517), and the check of a JWT's signature.
 
+use aws_lc_rs::signature::{ECDSA_P521_SHA512_FIXED, UnparsedPublicKey};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
+use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey};
 use serde::Deserialize;
 use serde_json::Value;
@@ -23,7 +24,13 @@ struct Key {
     id: Option<String>,
     /// The only algorithm that it may be used with.
     algorithm: Option<Value>,
-    key: DecodingKey,
+    key: PublicKey,
+}
+
+enum PublicKey {
+    Common(DecodingKey),
+    /// An uncompressed point. jsonwebtoken lacks ES512.
+    P521(Vec<u8>),
 }
 
 #[derive(Deserialize)]
@@ -37,18 +44,31 @@ struct Header {
 
 impl From<KeySet> for Keys {
     fn from(set: KeySet) -> Keys {
-        let usable = set.keys.into_iter().filter_map(|json| {
-            let algorithm = json.get("alg").cloned();
-            let jwk: Jwk = serde_json::from_value(json).ok()?;
-            let key = DecodingKey::from_jwk(&jwk).ok()?;
-            let id = jwk.common.key_id;
-            matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature)).then_some(Key {
-                id,
-                algorithm,
-                key,
-            })
-        });
-        Keys(usable.collect())
+        Keys(set.keys.into_iter().filter_map(Key::of).collect())
+    }
+}
+
+impl Key {
+    fn of(mut json: Value) -> Option<Key> {
+        json.as_object_mut()?.retain(|_, value| !value.is_null());
+        let number = |json: &Value, field: &str| BASE64_URL_SAFE_NO_PAD.decode(json[field].as_str()?).ok();
+        // Libraries that encode a signed integer add a zero, which RFC 7518 forbids.
+        if let Some(modulus) = number(&json, "n") {
+            let zeros = modulus.iter().take_while(|byte| **byte == 0).count();
+            json["n"] = BASE64_URL_SAFE_NO_PAD.encode(&modulus[zeros..]).into();
+        }
+        let key = if json["kty"] == "EC" && json["crv"] == "P-521" {
+            // The first of a coordinate's 66 bytes is often zero, and some providers omit it.
+            let padded = |bytes: Vec<u8>| [vec![0; 66_usize.saturating_sub(bytes.len())], bytes].concat();
+            PublicKey::P521([vec![4], padded(number(&json, "x")?), padded(number(&json, "y")?)].concat())
+        } else {
+            PublicKey::Common(DecodingKey::from_jwk(&Jwk::deserialize(&json).ok()?).ok()?)
+        };
+        json.get("use").is_none_or(|usage| usage == "sig").then(|| Key {
+            id: json["kid"].as_str().map(str::to_owned),
+            algorithm: json.get("alg").cloned(),
+            key,
+        })
     }
 }
 
@@ -59,14 +79,23 @@ impl Keys {
         let header = Header::of(message)?;
         let algorithm = header.alg.parse::<Algorithm>().ok();
         let algorithm = algorithm.filter(|algorithm| algorithm.family() != AlgorithmFamily::Hmac);
-        let algorithm = algorithm.ok_or(IdTokenError::Algorithm)?;
+        if algorithm.is_none() && header.alg != "ES512" {
+            return Err(IdTokenError::Algorithm);
+        }
         let mut candidates = self.0.iter().filter(|key| {
-            key.key.family() == algorithm.family()
-                && (header.kid.is_none() || header.kid == key.id)
+            (header.kid.is_none() || header.kid == key.id)
                 && key.algorithm.as_ref().is_none_or(|only| *only == header.alg)
         });
-        let has_signed = |key: &Key| {
-            jsonwebtoken::crypto::verify(signature, message.as_bytes(), &key.key, algorithm).unwrap_or(false)
+        let has_signed = |key: &Key| match (&key.key, algorithm) {
+            (PublicKey::Common(key), Some(algorithm)) if key.family() == algorithm.family() => {
+                jsonwebtoken::crypto::verify(signature, message.as_bytes(), key, algorithm).unwrap_or(false)
+            }
+            (PublicKey::P521(point), None) => BASE64_URL_SAFE_NO_PAD.decode(signature).is_ok_and(|signature| {
+                UnparsedPublicKey::new(&ECDSA_P521_SHA512_FIXED, point)
+                    .verify(message.as_bytes(), &signature)
+                    .is_ok()
+            }),
+            _ => false,
         };
         candidates.any(has_signed).then_some(()).ok_or(IdTokenError::UnknownKey)
     }
@@ -99,6 +128,31 @@ mod tests {
 
     fn encode(bytes: impl AsRef<[u8]>) -> String {
         BASE64_URL_SAFE_NO_PAD.encode(bytes)
+    }
+
+    #[test]
+    fn keys_are_read_as_providers_write_them() {
+        use aws_lc_rs::{rand::SystemRandom, rsa, signature};
+        let (random, rsa) = (
+            SystemRandom::new(),
+            rsa::KeyPair::generate(rsa::KeySize::Rsa2048).expect("a key"),
+        );
+        let ec = EcdsaKeyPair::generate(&signature::ECDSA_P521_SHA512_FIXED_SIGNING).expect("a key");
+        let (x, y) = ec.public_key().as_ref()[1..].split_at(66);
+        let modulus = [&[0], rsa.public_key().modulus().big_endian_without_leading_zero()].concat();
+        let keys = json!({"keys": [
+            {"kty": "EC", "crv": "P-521", "x": encode(x), "y": encode(y)},
+            {"kty": "RSA", "n": encode(modulus), "e": "AQAB", "alg": null, "x5c": null, "crv": null, "use": null},
+        ]});
+        let keys: Keys = serde_json::from_value(keys).expect("a key set");
+        let [es, rs] = ["ES512", "RS256"].map(|alg| format!("{}.e30", encode(json!({"alg": alg}).to_string())));
+        let mut by_rsa = vec![0; 256];
+        rsa.sign(&signature::RSA_PKCS1_SHA256, &random, rs.as_bytes(), &mut by_rsa)
+            .expect("a signature");
+        let by_ec = encode(ec.sign(&random, es.as_bytes()).expect("a signature"));
+        assert_eq!(keys.verify(&format!("{rs}.{}", encode(by_rsa))), Ok(()));
+        assert_eq!(keys.verify(&format!("{es}.{by_ec}")), Ok(()));
+        assert_eq!(keys.verify(&format!("{es}0.{by_ec}")), Err(IdTokenError::UnknownKey));
     }
 
     #[test]

@@ -13,6 +13,8 @@ pub struct Provider {
     pub(crate) http: HttpClient,
     pub(crate) metadata: Metadata,
     pub(crate) authorization_endpoint: Url,
+    /// Sent for a client without a secret of its own.
+    pub(crate) public_secret: Option<String>,
     keys: Keys,
 }
 
@@ -30,6 +32,13 @@ pub(crate) struct Metadata {
 }
 
 impl Provider {
+    /// Sends this secret for a public client. Google issues one to desktop clients, and demands it.
+    #[must_use]
+    pub fn with_public_secret(mut self, secret: Option<String>) -> Provider {
+        self.public_secret = secret;
+        self
+    }
+
     /// Fetches the metadata and keys of an issuer, trusting the CAs in the PEM text or else the system's.
     ///
     /// # Errors
@@ -55,6 +64,7 @@ impl Provider {
         };
         Ok(Provider {
             keys: http.get(&metadata.jwks_uri).await?,
+            public_secret: None,
             http,
             metadata,
             authorization_endpoint,

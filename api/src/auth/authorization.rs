@@ -95,8 +95,8 @@ pub(crate) fn check_path(server: &Server, caller: &Caller, verb: &str, path: &st
     )))
 }
 
-/// Prevents privilege escalation through a role's rules, a binding's role, a token's user, an OIDCProvider, or a request for an address
-/// that the namespace may not have.
+/// Prevents privilege escalation through a role's rules, a binding's role, a token's user, an OIDCProvider, the API's certificate, or a
+/// request for an address that the namespace may not have.
 pub(crate) fn check_grant(state: &State, target: &Target, object: &Object) -> Result<(), Status> {
     state.check_address_requests(object).map_err(errors::refused)?;
     let user = &target.caller.user;
@@ -113,6 +113,27 @@ pub(crate) fn check_grant(state: &State, target: &Target, object: &Object) -> Re
     rbac::check_binding(state, user, object).map_err(refused)?;
     if let Object::OidcProvider(provider) = object {
         return check_provider(state, target, provider);
+    }
+    if let Object::IpAddressPool(pool) = object
+        && let Some(wanted) = &pool.spec.api_certificate
+        && state.api_certificates().all(|(stored, _)| stored != wanted)
+    {
+        // The API would prove to clients that it has the Secret's key.
+        let on = ResourceAttributes {
+            resource: "secrets",
+            namespace: &wanted.namespace,
+            name: &wanted.secret_name,
+            ..ResourceAttributes::default()
+        };
+        let attributes = Attributes::resource("get", on);
+        if !authorize(state, user, &attributes).allowed {
+            return Err(forbidden(
+                &target.resource,
+                &pool.metadata.name,
+                &target.caller,
+                &attributes,
+            ));
+        }
     }
     let Object::ApiToken(token) = object else { return Ok(()) };
     let others = std::iter::once(("users", &token.spec.user))

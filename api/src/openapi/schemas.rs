@@ -58,6 +58,26 @@ pub(super) fn add(resource: &Resource, version: &str, schemas: &mut Map<String, 
     );
 }
 
+/// Renames the defaults that are not scalars to `x-default`. An empty list need not be a valid value, and client generators refuse a
+/// default object.
+pub(super) fn rename_composite_defaults(schema: &mut Value) {
+    let Value::Object(keywords) = schema else { return };
+    let is_composite = |value: &Value| value.is_object() || value.is_array() || value.is_null();
+    if keywords.get("default").is_some_and(is_composite)
+        && let Some(default) = keywords.remove("default")
+    {
+        keywords.insert("x-default".to_owned(), default);
+    }
+    for (keyword, value) in keywords {
+        match (keyword.as_str(), value) {
+            ("properties", Value::Object(fields)) => fields.values_mut().for_each(rename_composite_defaults),
+            ("allOf" | "anyOf" | "oneOf", Value::Array(parts)) => parts.iter_mut().for_each(rename_composite_defaults),
+            ("items" | "additionalProperties", inner) => rename_composite_defaults(inner),
+            _ => {}
+        }
+    }
+}
+
 /// Writes `x-kubernetes-patch-strategy` and `x-kubernetes-patch-merge-key` to the arrays that have them.
 fn mark_merging(schemas: &mut Map<String, Value>, component: &str, fields: &[Field]) {
     for field in fields {

@@ -160,3 +160,23 @@ fn derived_schemas_are_inlined_and_optional() {
     assert_eq!(review["withObject"]["x-kubernetes-preserve-unknown-fields"], true);
     assert_eq!(fields("AuditRecord")["time"]["format"], "date-time");
 }
+
+#[test]
+fn defaults_are_scalars() {
+    fn composite(value: &Value) -> Option<&Value> {
+        match value {
+            Value::Object(fields) => {
+                // A field of an object may have the name `default`, and is then a schema.
+                let is_composite = |default: &&Value| {
+                    default.is_array() || default.is_object() && default.get("description").is_none()
+                };
+                (fields.get("default").filter(is_composite)).or_else(|| fields.values().find_map(composite))
+            }
+            Value::Array(items) => items.iter().find_map(composite),
+            _ => None,
+        }
+    }
+    for path in DOCUMENTS.keys() {
+        assert_eq!(composite(&parsed(path)), None, "{path}");
+    }
+}

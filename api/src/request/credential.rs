@@ -176,7 +176,13 @@ fn user_of(state: &State, token: &resource::ApiToken, now: Timestamp) -> Result<
     if let Some(version) = oidc::session_version(token) {
         oidc::current(state, version)?;
     }
-    let end = token.spec.expiration_timestamp;
+    let confirm_by = token.metadata.annotations.get(oidc::CONFIRM_BY_ANNOTATION);
+    let confirm_by = confirm_by.and_then(|time| {
+        Some(Timestamp {
+            unix_seconds: time.parse().ok()?,
+        })
+    });
+    let end = confirm_by.into_iter().fold(token.spec.expiration_timestamp, Ord::min);
     if now >= end {
         return Err(Refused::unauthorized(
             AuthFailureKind::Expired,

@@ -12,6 +12,9 @@ pub(crate) const VERSION_ANNOTATION: &str = "guideway.dev/oidc-provider-version"
 /// The annotation with the Unix time at which a session is next checked with its provider.
 pub(crate) const CHECK_ANNOTATION: &str = "guideway.dev/oidc-next-check";
 
+/// The annotation with the Unix time at which a session ends unless its provider has confirmed it again.
+pub(crate) const CONFIRM_BY_ANNOTATION: &str = "guideway.dev/oidc-confirm-by";
+
 /// Every OIDCProvider, by name.
 pub(crate) fn providers(state: &State) -> impl Iterator<Item = &OidcProvider> {
     let objects = state.list(Kind::OidcProvider, None, None);

@@ -38,6 +38,9 @@ const FIELDS: &[&str] = &[
     "status.error",
     "status.connectFailed",
     "status.failedEndpoints",
+    "spec.session",
+    "spec.port",
+    "status.sourceAddress",
 ];
 
 /// Objects in a page.
@@ -112,7 +115,8 @@ fn decode_token(text: &str) -> Result<ClosedId, Status> {
 fn field(state: &State, term: &FieldTerm) -> Result<ClosedField, Status> {
     let (name, value) = (term.field.as_str(), term.value.as_str());
     let invalid = |rule: &str| Status::bad_request(format!("fieldSelector: {name}: {value:?} must be {rule}"));
-    let address = || AddressMatch::parse(value).ok_or_else(|| invalid("an address, an address:port or a CIDR"));
+    let address =
+        || AddressMatch::parse(value).ok_or_else(|| invalid("an address, an address:port, a :port or a CIDR"));
     let flag = || value.parse::<bool>().map_err(|_| invalid("true or false"));
     Ok(match name {
         "metadata.name" => ClosedField::Name(value.to_owned()),
@@ -128,6 +132,9 @@ fn field(state: &State, term: &FieldTerm) -> Result<ClosedField, Status> {
         "spec.route" => ClosedField::Route(NameMatch(value.to_owned())),
         "spec.client" => ClosedField::Client(address()?),
         "spec.endpoint" => ClosedField::Endpoint(address()?),
+        "spec.session" => ClosedField::Session(value.parse().map_err(|_| invalid("the name of a Session"))?),
+        "spec.port" => ClosedField::Port(value.parse().map_err(|_| invalid("a port number"))?),
+        "status.sourceAddress" => ClosedField::Source(address()?),
         "status.closeReason" => ClosedField::Reason(value.to_owned()),
         "status.outcome" => ClosedField::Outcome(match value {
             "Normal" => Outcome::Normal,
@@ -157,6 +164,8 @@ fn encode(target: &Target, state: &State, session: ClosedSession) -> Value {
     };
     let spec = ClosedSpec {
         node: node_name(state, session.id.node),
+        session: session.session_id().map(|id| id.to_string()),
+        port: Some(session.port).filter(|port| *port != 0),
         protocol: session.protocol.into(),
         listener: ListenerRef::from(&session.listener),
         route: Some(session.route).filter(|route| !route.is_empty()),
@@ -171,6 +180,7 @@ fn encode(target: &Target, state: &State, session: ClosedSession) -> Value {
         error: session.error,
         connect_failed: session.connect_failed,
         failed_endpoints: session.failed_endpoints.iter().map(ToString::to_string).collect(),
+        source_address: session.source.map(|source| source.to_string()),
         tries: session.tries,
         connect_errno: session.connect_errno,
         bytes_from_client: session.bytes_from_client,

@@ -21,7 +21,7 @@ use crate::resources::types::custom_resource::{
 use crate::resources::types::{self, Metadata, RawObject};
 
 /// The release of the Gateway API that is served.
-const BUNDLE_VERSION: &str = "v1.6.1";
+const BUNDLE_VERSION: &str = "v1.7.0";
 
 /// Handles `GET` on one object.
 pub(crate) fn get(target: &Target) -> Result<Response<Body>, Status> {

@@ -37,9 +37,14 @@ pub(crate) use self::watch::watch;
 const MAX_CLOSED_PER_REQUEST: usize = 1_000_000;
 
 /// Handles `GET` on one session.
-pub(crate) async fn get(server: &Server, target: &Target) -> Result<Response<Body>, Status> {
+pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameters) -> Result<Response<Body>, Status> {
+    let sampling = match parameters.get("rates") {
+        None | Some("true") => Sampling::Measure,
+        Some("false") => Sampling::Glance,
+        Some(other) => return Err(Status::bad_request(format!("rates: {other:?}: must be true or false"))),
+    };
     let state = server.state(Freshness::Local).await?;
-    let (id, found) = find(server, &state, target, Sampling::Measure).await?;
+    let (id, found) = find(server, &state, target, sampling).await?;
     let plan = server.cluster.plan();
     let object = encode::detail((&state, plan.as_deref()), target, id, &found);
     Ok(response::json(StatusCode::OK, &target.view.one(target, object)))

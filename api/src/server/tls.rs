@@ -1,5 +1,6 @@
 //! The API's TLS configuration: the node's certificate and the CAs for client certificates.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use guideway_identity::{UserIdentity, certificates, parse_peer, parse_user};
@@ -62,14 +63,23 @@ impl Retirements {
     }
 }
 
-/// Presents the node's only certificate, regardless of SNI.
+/// Presents the node's certificate, unless the client asks for a name that has one of the operator's.
 #[derive(Debug)]
-struct CertificateResolver(RwLock<Arc<CertifiedKey>>);
+struct CertificateResolver {
+    own: RwLock<Arc<CertifiedKey>>,
+    /// By DNS name in lower case.
+    named: RwLock<BTreeMap<String, Arc<CertifiedKey>>>,
+}
 
 impl ResolvesServerCert for CertificateResolver {
-    fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        // Nothing under the lock panics.
-        Some(Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner)))
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        // Nothing under the locks panics.
+        let named = self.named.read().unwrap_or_else(PoisonError::into_inner);
+        let own = self.own.read().unwrap_or_else(PoisonError::into_inner);
+        let wanted = hello
+            .server_name()
+            .and_then(|name| named.get(&name.to_ascii_lowercase()));
+        Some(Arc::clone(wanted.unwrap_or(&own)))
     }
 }
 
@@ -90,7 +100,10 @@ impl ServerTls {
     /// # Errors
     /// The CA cannot be parsed or used.
     pub fn new(authority: &str, certified: Arc<CertifiedKey>) -> Result<ServerTls, ServerTlsError> {
-        let resolver = Arc::new(CertificateResolver(RwLock::new(certified)));
+        let resolver = Arc::new(CertificateResolver {
+            own: RwLock::new(certified),
+            named: RwLock::default(),
+        });
         let trust = watch::Sender::new(trust(authority, Arc::clone(&resolver))?);
         Ok(ServerTls { trust, resolver })
     }
@@ -123,7 +136,12 @@ impl ServerTls {
 
     /// Replaces the server certificate for new connections.
     pub fn show(&self, certified: Arc<CertifiedKey>) {
-        *self.resolver.0.write().unwrap_or_else(PoisonError::into_inner) = certified;
+        *self.resolver.own.write().unwrap_or_else(PoisonError::into_inner) = certified;
+    }
+
+    /// Replaces the certificates for clients that ask for these DNS names, in lower case.
+    pub fn show_named(&self, named: BTreeMap<String, Arc<CertifiedKey>>) {
+        *self.resolver.named.write().unwrap_or_else(PoisonError::into_inner) = named;
     }
 
     /// Runs the handshake, and returns the user of a verified client certificate. Node certificates are ignored: they

@@ -249,5 +249,7 @@ fn row(id: LocalSessionId, client: &str, endpoint: &str) -> SessionRow {
         packets: [0, 0],
         handover: None,
         is_answered: false,
+        port: 5432,
+        source: None,
     }
 }

@@ -136,7 +136,7 @@ pub(crate) fn with_https(site: &mut Site) {
 fn assert_table_shows(site: &Site, route: &Route, slow: IpAddr) {
     let table = site
         .lab
-        .guideway(1, &format!("stats --route {}", route.name))
+        .guideway(1, &format!("stats -o wide --route {}", route.name))
         .expect("a table");
     let column = table
         .lines()

@@ -23,6 +23,8 @@ use crate::traffic::closed::ClosedRecord;
 /// A session that lives outside the workers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExternalSession {
+    /// Its ID in listings.
+    pub id: Option<LocalSessionId>,
     /// Protocol, address and port of the listener.
     pub socket: SocketKey,
     /// The listener.
@@ -302,6 +304,9 @@ fn record((session, labels): Labeled<'_>, closing: &Closing) -> ClosedRecord {
         .endpoint
         .filter(|_| closing.reason == CloseReason::ConnectFailed);
     ClosedRecord {
+        session: session.id,
+        port: session.local.port(),
+        source: session.source.filter(|_| session.endpoint.is_some()),
         endpoint: session.endpoint,
         connected: session.endpoint.is_some() && failed.is_none(),
         failed_attempts: failed.into_iter().collect(),

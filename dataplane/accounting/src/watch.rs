@@ -225,6 +225,8 @@ mod tests {
             packets: [0; 2],
             handover: None,
             is_answered: false,
+            port: 5432,
+            source: None,
         })
     }
 

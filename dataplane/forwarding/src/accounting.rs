@@ -69,6 +69,7 @@ fn trace(tracer: &Tracer, report: &Report) {
 
 fn session(report: &Report) -> ExternalSession {
     ExternalSession {
+        id: report.row.endpoint.map(|_| report.row.id),
         socket: report.socket,
         listener: Arc::clone(&report.row.listener),
         route: Arc::clone(&report.row.route),

@@ -147,7 +147,7 @@ impl Sessions {
     /// Rejects a connection before it has a session record.
     pub(super) fn reject(&mut self, session: &SessionStats, socket: OwnedFd, reason: CloseReason, refusal: Refusal) {
         sockets::refuse(&socket, refusal);
-        self.stats.close(session, reason, Sockets::of_client(&socket));
+        self.stats.close(session, None, reason, Sockets::of_client(&socket));
         drop(socket);
         self.release_capacity();
     }

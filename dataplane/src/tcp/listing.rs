@@ -50,6 +50,8 @@ impl Listing<'_> {
             client: session.client,
             peer: record.proxy_peer(),
             endpoint: session.endpoint.as_ref().map(|endpoint| endpoint.address),
+            port: session.listener.names.socket.port,
+            source: record.sockets().source(),
             why: session.why,
             sni: hello.and_then(|hello| hello.name.clone()),
             alpn: hello.and_then(|hello| first(hello.protocols.as_ref()?)),
@@ -63,9 +65,15 @@ impl Listing<'_> {
         })
     }
 
-    /// Publishes an open event to watchers.
+    /// Tells watchers that the endpoint has accepted a session. The state machine learns of it afterwards.
     pub(super) fn publish_opened(&self, key: Key) {
-        self.shared.accounting.publish(None, || self.row(key));
+        let state = SessionState::Established;
+        (self.shared.accounting).publish(None, || {
+            Some(SessionRow {
+                state,
+                ..self.row(key)?
+            })
+        });
     }
 
     /// Publishes a close event to watchers. Call before removing the session.
@@ -110,9 +118,9 @@ impl Listing<'_> {
         }
         let data_address = self.shared.config.data_address;
         Some(SessionDetail {
+            source: row.source,
             row,
             local: Some(record.stats.local_address(data_address, &record.client.socket)),
-            source: endpoint.map(sockets::local_address),
             tcp,
             place: record.stats.why.map(|_| record.stats.table_position),
             certificate: record.tls.as_ref().and_then(|tls| tls.identity.as_deref()).cloned(),

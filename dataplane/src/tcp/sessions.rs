@@ -1,6 +1,7 @@
 //! A worker's TCP sessions: feeds events, timers and commands to their state machines, and runs the resulting
 //! operations.
 
+use guideway_plan::node::Protocol;
 use std::collections::VecDeque;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use crate::io::clock::CachedClock;
 use crate::io::sockets;
 use crate::io::sockets::tuning::Tuning;
 use crate::io::token::Token;
+use crate::listener::session_ids::local_id;
 use crate::state::Shared;
 use crate::tcp::acme::Undecided;
 use crate::tcp::interest::Interest;
@@ -310,7 +312,8 @@ impl Sessions {
         if matches!(reason, CloseReason::ClientFin | CloseReason::ClientRst) && record.lacks_required_header() {
             self.stats.closed_before_header(&record.stats);
         }
-        self.stats.close(&record.stats, reason, sockets);
+        let id = local_id(Protocol::Tcp, self.worker_index, key);
+        self.stats.close(&record.stats, Some(id), reason, sockets);
         if record.endpoint.is_some() {
             self.endpoint_sockets -= 1;
             self.stats.port_freed(&record.stats);

@@ -17,7 +17,7 @@ use guideway_plan::certificate::ClientIdentity;
 use guideway_plan::diagnosis::{Basis, Cause};
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::Why;
-use guideway_plan::session::{Performance, TablePosition};
+use guideway_plan::session::{LocalSessionId, Performance, TablePosition};
 use guideway_plan::trace::Step;
 use rustix::io::Errno;
 
@@ -158,6 +158,13 @@ pub(crate) struct Sockets<'a> {
 }
 
 impl<'a> Sockets<'a> {
+    /// The local address of the endpoint connection. It costs a system call.
+    pub(super) fn source(&self) -> Option<SocketAddr> {
+        self.endpoint
+            .map(sockets::local_address)
+            .filter(|source| source.port() != 0)
+    }
+
     /// For a connection that is rejected right after the accept.
     pub(super) fn of_client(client: &'a OwnedFd) -> Sockets<'a> {
         Sockets {
@@ -411,13 +418,19 @@ impl TcpStats {
         self.counters.count_cause(&session.listener, cause, endpoint);
     }
 
-    /// Counts and logs a closed session. Its sockets must still be open.
-    pub(crate) fn close(&mut self, session: &SessionStats, reason: CloseReason, sockets: Sockets<'_>) {
+    /// Counts and logs a closed session. Its sockets must still be open. One that was rejected at once has no `id`.
+    pub(crate) fn close(
+        &mut self,
+        session: &SessionStats,
+        id: Option<LocalSessionId>,
+        reason: CloseReason,
+        sockets: Sockets<'_>,
+    ) {
         let duration = self.clock.now().since(session.opened);
         self.counters.closed(&session.listener, reason, duration);
         let performance = session.performance(sockets);
         self.count_performance(session, &performance);
-        self.record(session, reason, sockets, performance);
+        self.record(session, (id, reason), sockets, performance);
         self.trace_closed(session, reason, sockets.client);
         self.counters.count_basis(&session.listener, Basis::Sessions);
         if session.marks.any(TrafficFlags::CONNECTED) {
@@ -464,9 +477,18 @@ impl TcpStats {
     }
 
     /// Adds a session to the recently closed ones.
-    fn record(&mut self, session: &SessionStats, reason: CloseReason, sockets: Sockets<'_>, performance: Performance) {
+    fn record(
+        &mut self,
+        session: &SessionStats,
+        (id, reason): (Option<LocalSessionId>, CloseReason),
+        sockets: Sockets<'_>,
+        performance: Performance,
+    ) {
         let failed_attempts = self.failed_attempts.remove(&(session.client, session.opened));
         let record = ClosedRecord {
+            session: id,
+            port: session.listener.names.socket.port,
+            source: sockets.source(),
             endpoint: session.endpoint.as_ref().map(|endpoint| endpoint.address),
             connected: session.marks.any(TrafficFlags::CONNECTED),
             failed_attempts: failed_attempts.unwrap_or_default(),

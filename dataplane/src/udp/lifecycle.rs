@@ -8,6 +8,7 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
+use guideway_plan::node::Protocol;
 use guideway_plan::plan::Why;
 use guideway_plan::trace::Step as TraceStep;
 
@@ -27,6 +28,7 @@ use crate::core::time::Micros;
 use crate::core::wheel::Link;
 use crate::io::uring::reactor::Reactor;
 use crate::io::{sockets, udp_socket};
+use crate::listener::session_ids::local_id;
 use crate::listener::{Selection, avoided};
 use crate::state::flows::directory::Owner;
 use crate::state::flows::migration::Handed;
@@ -144,7 +146,8 @@ impl Flows {
             return;
         };
 
-        self.state.stats.closed(&record, reason);
+        let id = local_id(Protocol::Udp, self.state.worker_index, key);
+        self.state.stats.closed(&record, id, reason);
         // After a shutdown the flow continues through another node, which needs the pin, the replica and the kernel's flow.
         if reason != CloseReason::NodeShutdown {
             record.unpin(&self.state.shared);

@@ -41,6 +41,8 @@ impl Listing<'_> {
             client: record.id.client(),
             peer: None,
             endpoint: Some(record.endpoint.address),
+            port: record.id.dialled().port(),
+            source: Some(sockets::local_address(&record.socket)),
             why: Some(record.attempt.why),
             sni: record.server_name(),
             alpn: record.quic.as_ref().and_then(|quic| quic.state.protocols.clone()),
@@ -77,9 +79,9 @@ impl Listing<'_> {
         let row = self.row(key)?;
         let record = self.state.records.get(key)?;
         Some(SessionDetail {
+            source: row.source,
             row,
             local: Some(record.id.dialled()),
-            source: Some(sockets::local_address(&record.socket)),
             tcp: [None; 2],
             place: Some(record.table_position),
             certificate: None,

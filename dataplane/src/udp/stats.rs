@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 use guideway_accounting::{Batch, ClosedRecord, Closing, Line, Tracer, UdpCounters};
 use guideway_plan::diagnosis::{Basis, Cause};
 use guideway_plan::node::Protocol;
+use guideway_plan::session::LocalSessionId;
 use guideway_plan::trace::Step;
 use rustix::io::Errno;
 
@@ -167,6 +168,7 @@ impl UdpStats {
         reason: CloseReason,
     ) {
         let record = ClosedRecord {
+            port: id.dialled().port(),
             sni,
             ..ClosedRecord::new(Protocol::Udp, id.client(), reason)
         };
@@ -188,7 +190,7 @@ impl UdpStats {
     }
 
     /// Counts and logs a closed flow. Its socket must still be open.
-    pub(super) fn closed(&mut self, record: &Record, reason: CloseReason) {
+    pub(super) fn closed(&mut self, record: &Record, id: LocalSessionId, reason: CloseReason) {
         self.trace(
             &record.listener_state,
             record.id,
@@ -208,6 +210,9 @@ impl UdpStats {
         }
         let [to_endpoint, to_client] = record.bytes;
         let closed = ClosedRecord {
+            session: Some(id),
+            port: record.id.dialled().port(),
+            source: Some(sockets::local_address(&record.socket)),
             endpoint: Some(record.endpoint.address),
             connected: true,
             tries: record.attempt.number,

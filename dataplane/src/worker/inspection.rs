@@ -13,8 +13,8 @@ use crate::core::slab::Key;
 use crate::state::inspect::{Chunk, Query, QueryRequest};
 use crate::worker::Worker;
 
-/// Slots scanned per round, which takes well under 0.1 ms.
-const SLICE: u32 = 512;
+/// Slots scanned per round. A row costs one system call.
+const SLICE: u32 = 256;
 /// Sessions closed or changed in one round; each costs a few system calls.
 const BATCH: usize = 64;
 

@@ -70,6 +70,11 @@ impl Client {
         self.send(request, REQUEST_TIMEOUT).await.map(drop)
     }
 
+    pub(crate) async fn create(&self, path: &str, object: &Value) -> Result<(), Failure> {
+        let request = self.request("create", path, Some(object))?;
+        self.send(request, REQUEST_TIMEOUT).await.map(drop)
+    }
+
     pub(crate) async fn watch(
         &self,
         path: &str,
@@ -82,16 +87,17 @@ impl Client {
         }
     }
 
-    fn request(&self, verb: &'static str, path: &str, patch: Option<&Value>) -> Result<Request<Vec<u8>>, Failure> {
+    fn request(&self, verb: &'static str, path: &str, body: Option<&Value>) -> Result<Request<Vec<u8>>, Failure> {
         metrics::requests(&self.source, verb).increment(1);
         let builder = Request::builder().uri(path);
-        let request = match patch {
-            Some(patch) => builder
+        let builder = match verb {
+            "patch" => builder
                 .method(Method::PATCH)
-                .header(CONTENT_TYPE, "application/merge-patch+json")
-                .body(patch.to_string().into_bytes()),
-            None => builder.body(Vec::new()),
+                .header(CONTENT_TYPE, "application/merge-patch+json"),
+            "create" => builder.method(Method::POST).header(CONTENT_TYPE, "application/json"),
+            _ => builder,
         };
+        let request = builder.body(body.map(|body| body.to_string().into_bytes()).unwrap_or_default());
         request.map_err(|error| Failure::new(&error.to_string()))
     }
 

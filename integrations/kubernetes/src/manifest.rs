@@ -58,7 +58,7 @@ fn yaml(object: &Value) -> String {
 }
 
 fn rules(node_ports: bool) -> Vec<Value> {
-    let mut rules = Vec::new();
+    let mut rules = vec![json!({"apiGroups": [""], "resources": ["events"], "verbs": ["create"]})];
     for group in ["", "discovery.k8s.io", "gateway.networking.k8s.io", "guideway.dev"] {
         let kinds = WATCHED_KINDS.into_iter().chain([Kind::Secret, Kind::ConfigMap]);
         let (mut read, mut written) = (Vec::new(), Vec::new());

@@ -20,7 +20,7 @@ guideway_metrics::declare! {
     COMMITS: Counter("guideway_kubernetes_commits_total", Count, ["source"]) =
         "Raft entries that the mirror has written";
     REQUESTS: Counter("guideway_kubernetes_requests_total", Count, ["source", "verb"]) =
-        "Requests to the API server by verb: probe, list, watch or patch";
+        "Requests to the API server by verb: probe, list, watch, patch or create";
 }
 
 /// Describes every metric to the recorder.

@@ -1,9 +1,9 @@
-//! NodePort mode: EndpointSlices whose endpoints are the Kubernetes nodes.
+//! The modes NodePort and DirectReturn: EndpointSlices whose endpoints are the Kubernetes nodes.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use guideway_model::mirror::{SOURCE_LABEL, mirrored_uid};
+use guideway_model::mirror::{SOURCE_LABEL, has_direct_return, mirrored_uid};
 use guideway_model::resource::{
     AddressType, EndpointConditions, EndpointPort, EndpointSlice, ExternalTrafficPolicy, IpFamily, Service,
     SliceEndpoint, can_be_endpoint,
@@ -61,15 +61,31 @@ fn is_eligible(node: &Value) -> bool {
 
 /// The slices of a Service. No node is ready while no pod serves. With `externalTrafficPolicy: Local`, a node is an endpoint only while `pods` has one on it.
 pub(crate) fn slices(source: &str, service: &Service, nodes: &[&Node], pods: &[&EndpointSlice]) -> Vec<EndpointSlice> {
+    // DirectReturn keeps a packet's family. Otherwise the primary family is enough, or each node would count twice.
+    let families = &service.spec.ip_families;
+    let count = if has_direct_return(service) { families.len() } else { 1 };
+    let families = (0..count.max(1)).map(|index| families.get(index) != Some(&IpFamily::IPv6));
+    families
+        .flat_map(|is_ipv4| slices_of_family(source, service, nodes, pods, is_ipv4))
+        .collect()
+}
+
+fn slices_of_family(
+    source: &str,
+    service: &Service,
+    nodes: &[&Node],
+    pods: &[&EndpointSlice],
+    is_ipv4: bool,
+) -> Vec<EndpointSlice> {
     let spec = &service.spec;
     let ports = spec
         .ports
         .iter()
-        .filter(|port| port.node_port != 0)
+        .filter(|port| port.node_port != 0 || has_direct_return(service))
         .map(|port| EndpointPort {
             name: port.name.clone(),
             protocol: port.protocol,
-            port: Some(port.node_port),
+            port: Some(port.node_port).filter(|number| *number != 0),
             app_protocol: port.app_protocol.clone(),
         });
     let ports: Vec<EndpointPort> = ports.collect();
@@ -85,8 +101,6 @@ pub(crate) fn slices(source: &str, service: &Service, nodes: &[&Node], pods: &[&
         serving: (!has_pod).then_some(false),
         ..EndpointConditions::default()
     };
-    // The primary family only, or each node would count twice.
-    let is_ipv4 = spec.ip_families.first() != Some(&IpFamily::IPv6);
     let endpoints = nodes.iter().filter_map(|node| {
         let address = node.addresses.iter().find(|address| address.is_ipv4() == is_ipv4)?;
         let conditions = match &local {

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use guideway_model::mirror::{PREVIOUS_ADDRESSES, SOURCE_LABEL, mirrored_uid};
+use guideway_model::mirror::{DIRECT_RETURN, PREVIOUS_ADDRESSES, SOURCE_LABEL, mirrored_uid};
 use guideway_model::object::FieldValidation;
 use guideway_model::resource::{
     EndpointSlice, GATEWAY_GROUP, KubernetesEndpoints, KubernetesSource, Service, ServiceSpec, ServiceType,
@@ -23,6 +23,7 @@ pub(crate) struct Remote {
     pub(crate) key: ObjectKey,
     /// The API version in which it was read.
     pub(crate) version: &'static str,
+    pub(crate) uid: String,
     pub(crate) resource_version: String,
     /// `None` for Services, which have none.
     pub(crate) generation: Option<i64>,
@@ -52,7 +53,8 @@ impl Remote {
         let meta = &json["metadata"];
         let key = object_key(kind, text(&meta["namespace"]), text(&meta["name"]));
         let (resource_version, generation) = (text(&meta["resourceVersion"]).to_owned(), meta["generation"].as_i64());
-        let uid = mirrored_uid(&source.metadata.name, text(&meta["uid"]));
+        let remote_uid = text(&meta["uid"]).to_owned();
+        let uid = mirrored_uid(&source.metadata.name, &remote_uid);
         let (status, mut links) = (json["status"].clone(), Links::of(&key, &json));
         let is_adopted = source.spec.services_without_class
             && kind == Kind::Service
@@ -84,6 +86,7 @@ impl Remote {
         Remote {
             key,
             version,
+            uid: remote_uid,
             resource_version,
             generation,
             status,
@@ -111,8 +114,12 @@ fn normalize(source: &KubernetesSource, mut object: Object, links: &Links, statu
         _ => Vec::new(),
     };
     let meta = object.meta_mut();
-    meta.annotations
-        .retain(|key, _| keeps_annotations && key != LAST_APPLIED && key != PREVIOUS_ADDRESSES);
+    meta.annotations.retain(|key, _| {
+        keeps_annotations && ![LAST_APPLIED, PREVIOUS_ADDRESSES, DIRECT_RETURN].contains(&key.as_str())
+    });
+    if links.is_load_balancer && source.spec.endpoints == KubernetesEndpoints::DirectReturn {
+        meta.annotations.insert(DIRECT_RETURN.to_owned(), "true".to_owned());
+    }
     if !previous.is_empty() {
         meta.annotations
             .insert(PREVIOUS_ADDRESSES.to_owned(), previous.join(","));

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use guideway_model::meta::{LabelSelector, LabelSelectorRequirement};
-use guideway_model::mirror::{MIRRORED_KINDS, mirrored_from};
+use guideway_model::mirror::{MIRRORED_KINDS, has_direct_return, mirrored_from};
 use guideway_model::resource::{EndpointSlice, KubernetesEndpoints, KubernetesSource, Listener};
 use guideway_model::state::CONTROLLER_NAME;
 use guideway_model::{Kind, Object, ObjectKey, State, fair};
@@ -99,7 +99,7 @@ pub(crate) fn select(
     ]);
     match source.spec.endpoints {
         KubernetesEndpoints::Pod => selector.add_attached(&[Kind::EndpointSlice]),
-        KubernetesEndpoints::NodePort => selector.add_node_ports(),
+        KubernetesEndpoints::NodePort | KubernetesEndpoints::DirectReturn => selector.add_node_ports(),
     }
     selector.add_named();
     let mut selection = selector.selection;
@@ -384,7 +384,7 @@ impl<'a> Selector<'a> {
             if service.external_hostname().is_some() {
                 continue;
             }
-            if service.spec.ports.iter().any(|port| port.node_port == 0) {
+            if service.spec.ports.iter().any(|port| port.node_port == 0) && !has_direct_return(service) {
                 let message = format!("{key} has a port without a nodePort; use type NodePort or LoadBalancer");
                 let slice = object_key(Kind::EndpointSlice, &key.namespace, &format!("{}-nodeport", key.name));
                 let reason = "NoNodePort";

@@ -4,6 +4,7 @@
 
 use guideway_model::meta::Timestamp;
 use guideway_model::state::CONTROLLER_NAME;
+use guideway_model::status::condition::CLIENT_ADDRESS_PRESERVED;
 use guideway_model::{Kind, Object, ObjectKey};
 use serde_json::{Map, Value, json};
 
@@ -96,6 +97,23 @@ pub(crate) fn patch(
         }
     }
     (!patch.is_empty()).then_some(Value::Object(patch))
+}
+
+/// The Event for a patch with which a Service begins to lose its clients' addresses.
+pub(crate) fn event(remote: &Remote, patch: &Value, now: Timestamp) -> Option<Value> {
+    let failed = |status: &Value| {
+        let mut conditions = items(&status["conditions"]).iter();
+        let found = conditions.find(|found| found["type"] == CLIENT_ADDRESS_PRESERVED && found["status"] == "False");
+        found.map(|found| found["message"].clone())
+    };
+    let message = failed(patch).filter(|message| failed(&remote.status).as_ref() != Some(message))?;
+    let ObjectKey { namespace, name, .. } = &remote.key;
+    Some(json!({
+        "apiVersion": "v1", "kind": "Event", "metadata": {"generateName": format!("{name}-"), "namespace": namespace},
+        "involvedObject": {"apiVersion": "v1", "kind": "Service", "namespace": namespace, "name": name, "uid": remote.uid},
+        "type": "Warning", "reason": "ClientAddressLost", "message": message, "source": {"component": "guideway"},
+        "count": 1, "firstTimestamp": now, "lastTimestamp": now,
+    }))
 }
 
 /// Whether the address of a Service without a class is still that of its previous load balancer.

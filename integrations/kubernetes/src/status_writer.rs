@@ -27,8 +27,8 @@ pub(crate) struct StatusWriter {
     client: Client,
     /// A status is computed again only when its inputs change. So a field that the API server drops causes no loop.
     computed: BTreeMap<ObjectKey, Inputs>,
-    /// Path and body.
-    queue: BTreeMap<ObjectKey, (String, Value)>,
+    /// Path, body, and an Event that follows the patch.
+    queue: BTreeMap<ObjectKey, (String, Value, Option<Value>)>,
     running: JoinSet<(ObjectKey, Result<(), Failure>)>,
     failures: BTreeMap<ObjectKey, Failure>,
     /// Objects whose latest patch has not been accepted yet.
@@ -105,20 +105,29 @@ impl StatusWriter {
         };
         let path = collection(key.kind, remote.version, &key.namespace);
         let path = format!("{path}/{}/status?fieldManager=guideway", key.name);
+        let event = status::event(remote, &status, writer.now());
         // Lists are replaced whole, so the patch must fail if another controller has written meanwhile.
         let body = json!({"metadata": {"resourceVersion": remote.resource_version}, "status": status});
-        self.queue.insert(key.clone(), (path, body));
+        self.queue.insert(key.clone(), (path, body, event));
         self.outdated.insert(key.clone());
     }
 
     fn start(&mut self) {
         while self.paused_until.is_none()
             && self.running.len() < CONCURRENCY
-            && let Some((key, (path, body))) = self.queue.pop_first()
+            && let Some((key, (path, body, event))) = self.queue.pop_first()
         {
             let client = self.client.clone();
             self.running
-                .spawn(async move { (key, send(&client, &path, body).await) });
+                .spawn(async move {
+                let result = send(&client, &path, body).await;
+                if let Some(event) = event.filter(|_| result.is_ok())
+                    && let Err(failure) = client.create(&format!("/api/v1/namespaces/{}/events", key.namespace), &event).await
+                {
+                    tracing::warn!(%key, error = %failure.message, "cannot create an Event; apply `guideway kubernetes manifest` again");
+                }
+                (key, result)
+            });
         }
     }
 

@@ -77,7 +77,7 @@ pub(crate) async fn run(
     for kind in WATCHED_KINDS {
         worker.start_watch(Watch::All(kind));
     }
-    if worker.source.spec.endpoints == KubernetesEndpoints::NodePort {
+    if worker.source.spec.endpoints != KubernetesEndpoints::Pod {
         worker.start_watch(Watch::Nodes);
     }
     Box::pin(worker.serve(updates, applied)).await;

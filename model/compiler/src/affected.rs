@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use guideway_resources::kind::Kind;
+use guideway_resources::mirror::has_direct_return;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey, spec_equal};
 use guideway_resources::resource::Backend;
@@ -30,6 +31,9 @@ impl Affected {
             .is_some_and(|(old, new)| old.meta().uid == new.meta().uid && spec_equal(old, new));
         if let (Some(Object::Service(old)), Some(Object::Service(new))) = (old, new) {
             self.listeners |= old.source_ranges() != new.source_ranges();
+            if has_direct_return(old) != has_direct_return(new) {
+                self.by_backend(state, &Name::of(&new.metadata).key(Kind::Service));
+            }
         }
         if let (Some(Object::Backend(old)), Some(new @ Object::Backend(backend))) = (old, new) {
             let writer = |backend: &Backend| backend.status.writer.as_ref().and_then(|writer| writer.endpoint);

@@ -9,6 +9,7 @@ mod describe;
 mod endpoints;
 mod manifest;
 mod objects;
+mod ports;
 mod request;
 mod stored;
 
@@ -53,7 +54,7 @@ pub struct Plan {
     pub removed_endpoints: Vec<String>,
     /// Whether `guideway apply` has written the objects from an export, so that its fields are taken over.
     pub is_exported: bool,
-    /// How to keep a new service's probes out of the servers' logs.
+    /// What the servers of a new service need, and how to keep its probes out of their logs.
     pub advice: Vec<String>,
 }
 

@@ -116,16 +116,13 @@ impl Service {
         let endpoints = self.backend_endpoints();
         let removed =
             items(&stored.backend["spec"]["endpoints"]).filter(|old| !endpoints.iter().any(|one| overlap(one, old)));
-        let advice = self
-            .check
-            .iter()
-            .filter(|_| stored.backend.is_null())
-            .flat_map(Check::log_advice);
+        let advice = self.check.iter().flat_map(Check::log_advice).copied();
+        let advice = self.port_advice().chain(advice).filter(|_| stored.backend.is_null());
         Ok(Plan {
             deletions: obsolete.map(identity).collect(),
             removed_endpoints: removed.map(shown).collect(),
             is_exported,
-            advice: advice.map(|line| (*line).to_owned()).collect(),
+            advice: advice.map(str::to_owned).collect(),
             objects: wanted,
         })
     }

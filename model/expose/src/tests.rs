@@ -79,3 +79,29 @@ fn objects_of_other_owners_are_not_overwritten() {
         Error::NameTaken { object }
     );
 }
+
+#[test]
+fn a_well_known_port_gets_advice_until_it_is_followed() {
+    let advice = |spec| db(spec).expect("a plan").advice.join("\n");
+    let two = ["10.0.0.1", "10.0.0.2"];
+    for (spec, flag, field) in [
+        (
+            json!({"ports": [2222], "endpoints": ["10.0.0.1:22"]}),
+            "--preserve-client-address",
+            "preserveClientAddress",
+        ),
+        (
+            json!({"ports": [2049], "endpoints": two}),
+            "--preserve-client-address",
+            "preserveClientAddress",
+        ),
+        (json!({"ports": [3389], "endpoints": two}), "--affinity", "affinity"),
+        (json!({"ports": [6432], "endpoints": two}), "--affinity", "affinity"),
+    ] {
+        assert!(advice(spec.clone()).contains(flag), "{spec}");
+        let mut followed = spec;
+        followed[field] = json!(true);
+        assert!(!advice(followed.clone()).contains(flag), "{followed}");
+    }
+    assert_eq!(advice(json!({})), "");
+}

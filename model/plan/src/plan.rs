@@ -158,11 +158,16 @@ impl Plan {
     /// The listeners that are not pointer-equal to one in `other`: all changed ones, and possibly some unchanged. An
     /// endpoint change leaves other routes' listeners shared, and those are skipped without being read.
     pub fn unshared<'a>(&'a self, other: Option<&'a Plan>) -> impl Iterator<Item = &'a Listener> {
-        let mut others = other.into_iter().flat_map(|other| &other.listeners);
-        let listeners = self.listeners.iter();
-        listeners
-            .filter(move |own| others.next().is_none_or(|other| !Arc::ptr_eq(own, other)))
-            .map(Arc::as_ref)
+        let mut others = other.into_iter().flat_map(|other| &other.listeners).peekable();
+        let is_unshared = move |own: &&Arc<Listener>| {
+            while let Some(other) = others.next_if(|other| Arc::ptr_eq(own, other) || other.socket <= own.socket) {
+                if Arc::ptr_eq(own, other) {
+                    return false;
+                }
+            }
+            true
+        };
+        self.listeners.iter().filter(is_unshared).map(Arc::as_ref)
     }
 
     /// The number of tables that were built for this plan and not reused from `previous`.

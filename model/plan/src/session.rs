@@ -1,5 +1,6 @@
 //! Descriptions of active sessions. They are fetched from nodes on demand, and never replicated.
 
+pub(crate) mod address_match;
 mod events;
 mod filter;
 mod handover;
@@ -122,6 +123,12 @@ pub struct SessionRow {
     pub peer: Option<SocketAddr>,
     /// The endpoint; `None` until one is selected.
     pub endpoint: Option<SocketAddr>,
+    /// The port that the client dialled; 0 from a node before 0.5.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub port: u16,
+    /// The node's address toward the endpoint; `None` before it connects, and with DirectReturn.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<SocketAddr>,
     /// Why the endpoint was selected.
     pub why: Option<Why>,
     /// Server name of the ClientHello.
@@ -342,6 +349,10 @@ impl FromStr for SessionId {
             },
         })
     }
+}
+
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 #[cfg(test)]

@@ -60,6 +60,10 @@ pub const GENTLE_DRAINS: u32 = 10;
 pub const UDP_EJECTION: u32 = 10;
 /// Introduced the sharing of addresses by the allocator, and the addresses of deleted Gateways in the history.
 pub const SHARED_ADDRESSES: u32 = 10;
+/// Introduced `endpoints: DirectReturn` in a KubernetesSource, the condition `guideway.dev/ClientAddressPreserved`, and Gateway API 1.7.
+pub const KUBERNETES_DIRECT_RETURN: u32 = 10;
+/// Introduced the role `maintainer`.
+pub const MAINTAINER: u32 = 10;
 /// Introduced OIDCProviders.
 pub const SINGLE_SIGN_ON: u32 = 8;
 /// Introduced `singleWriter` in a Backend, the Galera health check, and the exclusion of endpoints that a quorum has not elected.

@@ -22,6 +22,9 @@ pub const SOURCE_LABEL: &str = "guideway.dev/kubernetes-source";
 /// Allocation prefers them.
 pub const PREVIOUS_ADDRESSES: &str = "guideway.dev/previous-addresses";
 
+/// The annotation of a Service of type LoadBalancer whose source has `endpoints: DirectReturn`. Only the mirror sets it.
+pub const DIRECT_RETURN: &str = "guideway.dev/direct-return";
+
 /// The kinds that are mirrored, in the order in which they are written: a listener opens after its policies and certificates exist.
 pub const MIRRORED_KINDS: [Kind; 13] = [
     Kind::Secret,
@@ -97,7 +100,12 @@ fn source_in(uid: &Uid) -> Option<&str> {
     Some(uid.0.strip_prefix(UID_PREFIX)?.split_once('/')?.0)
 }
 
-/// The check of a mirrored Service with `externalTrafficPolicy: Local` in NodePort mode. kube-proxy answers 200 on the health check node
+/// Whether the endpoints of a Service are Kubernetes nodes that take packets for its address.
+pub fn has_direct_return(service: &Service) -> bool {
+    mirrored_from(&service.metadata).is_some() && service.metadata.annotations.contains_key(DIRECT_RETURN)
+}
+
+/// The check of a mirrored Service with `externalTrafficPolicy: Local` whose endpoints are nodes. kube-proxy answers 200 on the health check node
 /// port while its node has a ready pod. It replaces the active check of `configured`.
 pub fn node_port_check(service: &Service, configured: Option<&HealthCheck>) -> Option<HealthCheck> {
     let port = service.spec.health_check_node_port;

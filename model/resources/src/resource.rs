@@ -115,7 +115,7 @@ pub use self::health_check::{
     SecretKeyReference, SessionsOnDown, SlowStart, TcpActiveHealthCheck, TlsActiveHealthCheck, UdpActiveHealthCheck,
 };
 pub use self::ip_address_pool::{
-    AddressSharing, Announce, IpAddressPool, IpAddressPoolSpec, IpAddressPoolStatus, PoolPurpose,
+    AddressSharing, Announce, ApiCertificate, IpAddressPool, IpAddressPoolSpec, IpAddressPoolStatus, PoolPurpose,
 };
 pub use self::keepalive::TcpKeepalive;
 pub use self::kubernetes_source::{

@@ -114,6 +114,8 @@ pub struct BackendSettings {
     pub forwarding: ForwardingMode,
     /// Whether NAT and the proxy keep the client's address as the source. False with DirectReturn, which needs no return path.
     pub preserves_client_address: bool,
+    /// Whether kube-proxy translates the listener's address for DirectReturn, so that the endpoints do not have it.
+    pub is_translated_by_endpoint: bool,
     /// UDP flows.
     pub udp: UdpSettings,
     /// The policy's settings that the kernel does not implement.

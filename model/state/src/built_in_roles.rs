@@ -10,6 +10,16 @@ pub const BUILT_IN_ROLES: [&str; 5] = ["cluster-admin", "admin", "edit", "view",
 /// One more built-in role, from `State::MONITORING` on. It reads `/metrics` and nothing else.
 pub const MONITORING_ROLE: &str = "system:monitoring";
 
+/// One more built-in role, from level 10 on: an operator who may also change routes and Backends.
+pub const MAINTAINER_ROLE: &str = "maintainer";
+
+/// The built-in roles that later levels added, with those levels. A user may have created a ClusterRole of such a name earlier, so only
+/// the uid tells whether it is built in.
+pub const ADDED_ROLES: [(&str, u32); 2] = [
+    (MONITORING_ROLE, level::MONITORING),
+    (MAINTAINER_ROLE, level::MAINTAINER),
+];
+
 const READ: &[&str] = &["get", "list", "watch"];
 const WRITE: &[&str] = &[
     "create",
@@ -31,6 +41,7 @@ const OWN_GROUP: &str = "guideway.dev";
 /// - `edit`, for one namespace: its configuration, including Secrets.
 /// - `view`: reads configuration (except Secrets), sessions, pins, nodes, endpoint health and metrics.
 /// - `operator`: what `view` allows, drains, bans, rebalances, switchovers, moving floating addresses and closing sessions; no configuration.
+/// - `maintainer`: what `operator` allows, and changing existing routes and Backends, which hold the weights.
 #[expect(clippy::too_many_lines, reason = "a table of rules per role")]
 pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
     match name {
@@ -126,6 +137,12 @@ pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
             if level >= level::SINGLE_WRITER {
                 rules.push(rule(&["create"], &[OWN_GROUP], &["switchovers"]));
             }
+            rules
+        }
+        MAINTAINER_ROLE if level >= level::MAINTAINER => {
+            let has_weights = |kind| matches!(kind, Kind::TcpRoute | Kind::UdpRoute | Kind::TlsRoute | Kind::Backend);
+            let mut rules = rules_of("operator", level);
+            rules.extend(by_group(&["patch", "update"], level, has_weights));
             rules
         }
         _ => Vec::new(),

@@ -1,6 +1,7 @@
 //! The replicated state and its accessors. [`State::apply`] is the only way to change it.
 
 mod acme;
+mod added_roles;
 pub(crate) mod addresses;
 mod apply;
 mod bans;
@@ -23,7 +24,6 @@ mod join_tokens;
 mod last_good;
 mod level;
 mod members;
-mod monitoring_role;
 mod names;
 mod node_names;
 mod nonlocal;

@@ -34,6 +34,8 @@ pub fn settings(state: &dyn StateView, route: &AnyRoute<'_>, referent: &Referent
     if policy.is_none_or(|policy| policy.spec.forwarding == BackendForwarding::default()) {
         settings.forwarding = default_mode::of_route(state, &Name::of(route.metadata).key(route.kind));
     }
+    settings.is_translated_by_endpoint =
+        settings.forwarding == ForwardingMode::DirectReturn && default_mode::is_for_kube_proxy(state, route);
     settings
 }
 

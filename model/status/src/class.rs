@@ -55,10 +55,15 @@ pub fn derive(state: &dyn StateView, class: &GatewayClass, stamp: Stamp) -> Gate
         ),
         Some(message) => Derived::fails(ACCEPTED, "InvalidParameters", message),
     };
+    let minor = if state.level() >= guideway_resources::level::KUBERNETES_DIRECT_RETURN {
+        7
+    } else {
+        6
+    };
     let version = Derived::holds(
         SUPPORTED_VERSION,
         "SupportedVersion",
-        "gateway.networking.k8s.io/v1 is served as of Gateway API v1.6",
+        format!("gateway.networking.k8s.io/v1 is served as of Gateway API v1.{minor}"),
     );
     let mut features = FEATURES.to_vec();
     if state.enforces_settings() {

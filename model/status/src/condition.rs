@@ -48,6 +48,8 @@ pub const NO_ENDPOINT_SLICES: &str = "guideway.dev/NoEndpointSlices";
 
 /// Whether a Service of type LoadBalancer is served at all its addresses and ports.
 pub const LOAD_BALANCER_READY: &str = "guideway.dev/LoadBalancerReady";
+/// Condition type of a mirrored Service with `externalTrafficPolicy: Local`: its pods see their clients' addresses.
+pub const CLIENT_ADDRESS_PRESERVED: &str = "guideway.dev/ClientAddressPreserved";
 /// Whether a node announces a floating address.
 pub const ANNOUNCED: &str = "Announced";
 /// Whether a floating address would survive the loss of a node, and no live node has a problem with it.

@@ -63,7 +63,11 @@ fn unfiltered(state: &dyn StateView, route: &AnyRoute<'_>, referent: &Referent<'
             // Below level 8, a reference to an ExternalName Service does not resolve.
             let found = match service.external_hostname() {
                 Some(hostname) => of_external_name(state, service, &hostname, port.external_port()),
-                None => of_service(state, service, port, protocol_of(route.kind)),
+                None => {
+                    let is_direct = guideway_resources::mirror::has_direct_return(service)
+                        && crate::backend_traffic::settings(state, route, referent).is_translated_by_endpoint;
+                    of_service(state, service, (port, protocol_of(route.kind)), is_direct)
+                }
             };
             (found, origin)
         }
@@ -131,16 +135,21 @@ fn slices(state: &dyn StateView, service: &Name) -> Vec<Arc<EndpointSlice>> {
 }
 
 /// Endpoints of a Service's slices, each address and port once, all of one weight. A slice port serves a Service port when
-/// their names are equal; the number that counts is the slice's.
+/// their names are equal; the number that counts is the slice's, unless packets go unchanged to kube-proxy (`is_direct`).
 ///
 /// If none is ready, a local Service falls back to endpoints that are terminating and serving. A mirrored Service does not.
-fn of_service(state: &dyn StateView, service: &Service, port: &ServicePort, protocol: IpProtocol) -> Found {
+fn of_service(
+    state: &dyn StateView,
+    service: &Service,
+    (port, protocol): (&ServicePort, IpProtocol),
+    is_direct: bool,
+) -> Found {
     let mut found: BTreeMap<SocketAddr, Readiness> = BTreeMap::new();
     for slice in slices(state, &Name::of(&service.metadata)) {
         let ports = slice.ports.iter();
         let numbers = ports
             .filter(|candidate| candidate.protocol == protocol && candidate.name == port.name)
-            .filter_map(|candidate| candidate.port);
+            .filter_map(|candidate| if is_direct { Some(port.port) } else { candidate.port });
         for number in numbers {
             for endpoint in &slice.endpoints {
                 if let Some(readiness) = Readiness::of(state, service, endpoint.conditions)

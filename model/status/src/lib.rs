@@ -32,6 +32,7 @@ pub mod healthy;
 pub mod host;
 pub mod index;
 pub mod inputs;
+mod kube_proxy;
 pub mod listener;
 pub mod listener_set;
 mod listener_view;

@@ -48,10 +48,11 @@ pub(crate) fn derive(
         })
         .collect();
     let addresses = owner.iter().flat_map(|owner| &owner.gateway.spec.addresses);
+    let ip_mode = crate::kube_proxy::ip_mode(state, service);
     let ingress = addresses.map(|address| LoadBalancerIngress {
         ip: address.value.clone().unwrap_or_default(),
         hostname: String::new(),
-        ip_mode: Some("Proxy".to_owned()),
+        ip_mode: Some(ip_mode.to_owned()),
         ports: ports.clone(),
     });
     let status = LoadBalancerStatus {

@@ -5,13 +5,22 @@ use guideway_resources::level;
 use guideway_resources::name::Name;
 use guideway_resources::resource::{LoadBalancerStatus, Service, ServiceStatus};
 
-use crate::condition::{Derived, HEALTHY, LOAD_BALANCER_READY, NO_ENDPOINT_SLICES, Stamp, merge};
-use crate::load_balancer;
+use crate::condition::{
+    CLIENT_ADDRESS_PRESERVED, Derived, HEALTHY, LOAD_BALANCER_READY, NO_ENDPOINT_SLICES, Stamp, merge,
+};
 use crate::view::StateView;
+use crate::{kube_proxy, load_balancer};
 
 /// The condition types that this controller owns.
 pub(crate) fn own(state: &dyn StateView) -> &'static [&'static str] {
-    if state.level() >= level::METALLB_MIGRATION {
+    if state.level() >= level::KUBERNETES_DIRECT_RETURN {
+        &[
+            NO_ENDPOINT_SLICES,
+            LOAD_BALANCER_READY,
+            HEALTHY,
+            CLIENT_ADDRESS_PRESERVED,
+        ]
+    } else if state.level() >= level::METALLB_MIGRATION {
         &[NO_ENDPOINT_SLICES, LOAD_BALANCER_READY, HEALTHY]
     } else if state.level() >= level::FLOATING_ADDRESSES {
         &[NO_ENDPOINT_SLICES, LOAD_BALANCER_READY]
@@ -41,7 +50,10 @@ pub fn derive(state: &dyn StateView, service: &Service, stamp: Stamp) -> Service
     let derived = derived
         .into_iter()
         .chain(ready)
-        .chain(load_balancer::no_endpoints(state, service))
+        .chain(
+            load_balancer::no_endpoints(state, service).or_else(|| kube_proxy::not_forwardable(state, service, stamp)),
+        )
+        .chain(kube_proxy::client_address(state, service))
         .collect();
     ServiceStatus {
         conditions: merge(&service.status.conditions, own(state), derived, stamp),

@@ -169,6 +169,7 @@ fn backend_policy_fields_reach_data_plane() {
     };
     let expected = BackendSettings {
         refusals: BackendSettings::default().refusals,
+        is_translated_by_endpoint: false,
         retry_timeout: None,
         connect_timeout: Some(Duration::from_millis(500)),
         first_byte_timeout: Some(Duration::from_secs(5)),

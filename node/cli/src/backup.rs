@@ -2,7 +2,7 @@
 
 pub(super) mod verify;
 
-use std::io;
+use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -22,6 +22,9 @@ const BACKUP_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// API path of the backup download.
 const BACKUP: &str = "/backup";
+
+/// The value of `--to` that writes no file.
+pub(crate) const STANDARD_OUTPUT: &str = "-";
 
 /// Inputs of `guideway restore`.
 #[derive(Debug, Args)]
@@ -77,6 +80,17 @@ pub(crate) async fn of_stopped(config: &Config, to: &Path) -> Result<BackupHeade
 
 /// Writes a temporary file, verifies it, and renames it into place.
 fn put(path: &Path, bytes: &[u8]) -> Result<BackupHeader, BackupCommandError> {
+    if path == Path::new(STANDARD_OUTPUT) {
+        let (header, mut output) = (Backup::decode(path, bytes)?.header, io::stdout().lock());
+        let written = match output.is_terminal() {
+            true => Err(io::Error::other("it is a terminal; redirect it to a file")),
+            false => output.write_all(bytes).and_then(|()| output.flush()),
+        };
+        let path = PathBuf::from("standard output");
+        return written
+            .map(|()| header)
+            .map_err(|source| BackupCommandError::Write { path, source });
+    }
     let mut new = path.as_os_str().to_owned();
     new.push(".new");
     let new = PathBuf::from(new);

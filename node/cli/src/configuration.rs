@@ -6,7 +6,7 @@ use guideway_client::list::matching;
 use guideway_client::{Client, RequestError, discovery};
 use guideway_model::history::is_recorded;
 use guideway_model::object::FieldValidation;
-use guideway_model::rbac::built_in::{BUILT_IN_ROLES, MONITORING_ROLE};
+use guideway_model::rbac::built_in::{ADDED_ROLES, BUILT_IN_ROLES};
 use guideway_model::{Kind, Object};
 use hyper::StatusCode;
 use serde_json::{Value, json};
@@ -125,7 +125,9 @@ pub(super) fn unreadable_warning(entries: &[Entry]) -> Option<String> {
 /// Whether the cluster has created this ClusterRole. Any writer can set its label, but neither its name nor its uid.
 fn is_built_in(kind: Kind, object: &Value) -> bool {
     let [name, uid] = ["name", "uid"].map(|field| object["metadata"][field].as_str().unwrap_or_default());
-    kind == Kind::ClusterRole && (BUILT_IN_ROLES.contains(&name) || (name == MONITORING_ROLE && uid.ends_with(name)))
+    kind == Kind::ClusterRole
+        && (BUILT_IN_ROLES.contains(&name)
+            || (ADDED_ROLES.iter().any(|(added, _)| *added == name) && uid.ends_with(name)))
 }
 
 fn is_credential(kind: Kind) -> bool {

@@ -95,15 +95,18 @@ pub(super) fn pointer(format: Format, file: &str) -> String {
     )
 }
 
-pub(super) fn execute(task: Task) -> Result<(), Failure> {
-    let alone = |file: PathBuf, keepalived: Option<PathBuf>, mode: Mode| Proxy {
+fn alone(file: PathBuf, keepalived: Option<PathBuf>, mode: Mode) -> Proxy {
+    Proxy {
         file,
         addresses: Vec::new(),
         pool: None,
         allow_loopback: false,
         keepalived,
         mode,
-    };
+    }
+}
+
+pub(super) fn execute(task: Task) -> Result<(), Failure> {
     let (format, arguments) = match task {
         Task::Haproxy(arguments) => (Format::Haproxy, arguments),
         Task::Nginx(arguments) => (Format::Nginx, arguments),
@@ -161,6 +164,13 @@ pub(super) fn execute(task: Task) -> Result<(), Failure> {
             Format::Metallb => "address pool of MetalLB",
         };
         return Err(ImportError::NoService { file: name, expected }.into());
+    }
+    if format == Format::Metallb {
+        guideway_client::warn(&[
+            "pods of Services with externalTrafficPolicy: Local keep seeing their clients only if you pass \
+                                 `--endpoints direct-return` to `guideway kubernetes manifest` and `connect`"
+                .to_owned(),
+        ]);
     }
     Ok(())
 }

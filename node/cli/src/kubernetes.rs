@@ -28,7 +28,7 @@ const NAMESPACE: &str = "guideway-system";
 pub(super) enum Task {
     /// Print the ServiceAccount, RBAC rules, CRDs and GatewayClass to apply in Kubernetes
     Manifest {
-        /// Where connections go; node-port also needs permission to read Nodes
+        /// Where connections go; node-port and direct-return also need permission to read Nodes
         #[arg(long, value_enum, default_value_t = Endpoints::Pod)]
         endpoints: Endpoints,
         /// Leave out the GatewayClass, for a cluster without the Gateway API's CRDs
@@ -79,6 +79,8 @@ pub(super) enum Endpoints {
     Pod,
     /// To the node ports of the Kubernetes nodes
     NodePort,
+    /// Unchanged to the Kubernetes nodes, so that pods can see their clients; they must share a segment with Guideway's
+    DirectReturn,
 }
 
 /// A flag whose value is stored.
@@ -111,7 +113,7 @@ pub(super) async fn execute(task: Task) -> Result<(), Failure> {
             } else {
                 guideway_kubernetes::manifest
             };
-            print(&manifest(endpoints == Endpoints::NodePort))
+            print(&manifest(endpoints != Endpoints::Pod))
         }
         Task::Disconnect(args) => {
             let client = Client::new(access(&args.server)?, REQUEST_TIMEOUT);
@@ -152,6 +154,7 @@ async fn connect(client: &Client, args: &ConnectArgs, kubeconfig: &str) -> Resul
     let endpoints = match args.endpoints {
         Some(Endpoints::Pod) => json!("Pod"),
         Some(Endpoints::NodePort) => json!("NodePort"),
+        Some(Endpoints::DirectReturn) => json!("DirectReturn"),
         None => kept(Setting::Endpoints, "endpoints").unwrap_or_else(|| json!("Pod")),
     };
     let namespaces = match args.namespaces.as_slice() {

@@ -232,7 +232,7 @@ async fn authorize(
     scopes.retain(|scope| scope != OFFLINE_ACCESS);
     scopes.extend(is_offline.then(|| OFFLINE_ACCESS.to_owned()));
     if !args.device {
-        return loopback::sign_in(provider, settings.client_id(), &scopes, args).await;
+        return loopback::sign_in(provider, settings, &scopes, args).await;
     }
     let prompt = |url: &str, code: &str| instruct(&format!("Open {url} and enter the code {code}"));
     Ok(provider.authorize_device(settings.client_id(), &scopes, prompt).await?)

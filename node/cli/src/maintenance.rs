@@ -1,5 +1,6 @@
 //! Maintenance commands: backup, recovery, certificates, kubeconfigs and support bundles.
 
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -45,7 +46,7 @@ pub(super) struct BackupArgs {
     task: Option<BackupTask>,
     #[command(flatten)]
     server: ServerArgs,
-    /// Output file, created with mode 0600
+    /// Output file, created with mode 0600, or - for standard output
     #[arg(long, value_name = "FILE", required = true)]
     to: Option<PathBuf>,
     /// Read the data directory of the stopped node given by --config instead of calling the API
@@ -62,7 +63,7 @@ enum BackupTask {
 #[derive(Debug, Args)]
 pub(super) struct RestoreArgs {
     #[command(flatten)]
-    config: ConfigArg,
+    setup: super::setup::SetupArgs,
     #[command(flatten)]
     restore: backup::RestoreSource,
 }
@@ -98,9 +99,11 @@ pub(super) async fn execute(task: Task) -> Result<(), Failure> {
         Task::Backup(args) => back_up(args).await,
         Task::SupportBundle(args) => Box::pin(support_bundle::execute(args)).await,
         Task::Restore(args) => {
-            let config = load(&args.config.config)?;
-            let (node, header) = with_owner_restored(&config, backup::restore(&config, &args.restore).await)?;
-            print(&output::restored(&config, &args.config.config, node, &header))
+            let mut setup = args.setup.prepare()?;
+            let (node, header) =
+                with_owner_restored(&setup.config, backup::restore(&setup.config, &args.restore).await)?;
+            print(&setup.commit()?)?;
+            print(&output::restored(&setup.config, &setup.path, node, &header))
         }
         Task::Recover(args) => {
             let config = load(&args.config.config)?;
@@ -150,6 +153,15 @@ async fn back_up(args: BackupArgs) -> Result<(), Failure> {
     } else {
         backup::of_running(access(&args.server)?, &to).await?
     };
+    if to == Path::new(backup::STANDARD_OUTPUT) {
+        write!(
+            std::io::stderr(),
+            "{}",
+            output::backed_up(Path::new("standard output"), &header)
+        )
+        .ok();
+        return Ok(());
+    }
     print(&output::backed_up(&to, &header))
 }
 

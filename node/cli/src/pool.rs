@@ -79,6 +79,9 @@ pub(super) struct CreateArgs {
     /// Forwarding mode of routes that set none. With Auto, forwarded packets bypass the nodes' firewalls
     #[arg(long, value_name = "MODE", default_value = "Auto", value_parser = ["Auto", "Proxy"])]
     forwarding: String,
+    /// One of the addresses, on which the nodes also serve the API and the dashboard
+    #[arg(long, value_name = "ADDRESS")]
+    api_address: Option<std::net::IpAddr>,
     /// Network interface, for Layer2 and Hook. Default for Layer2: the one whose subnet contains the address
     #[arg(long, value_name = "NAME")]
     interface: Option<String>,
@@ -161,7 +164,7 @@ async fn create(client: &Client, args: &CreateArgs) -> Result<String, PoolError>
     );
     let spec = json!({
         "addresses": args.addresses, "announce": args.announce, "defaultForwardingMode": args.forwarding, "interface": args.interface,
-        "hook": args.hook, "placement": placement,
+        "hook": args.hook, "placement": placement, "apiAddress": args.api_address,
     });
     let pool = manifest::object(
         "guideway.dev/v1alpha1",

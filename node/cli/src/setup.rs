@@ -1,4 +1,4 @@
-//! The flags with which `guideway init` and `guideway join` write the configuration file.
+//! The flags with which `guideway init`, `join` and `restore` write the configuration file.
 //!
 //! The file gets its name only after the command has succeeded, so a failed command can be repeated with other flags.
 //! An existing file is never changed.

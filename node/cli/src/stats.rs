@@ -52,6 +52,9 @@ const HEADER: [&str; 22] = [
 const LEGEND: &str =
     "P50, P99: connect time. RESPONSE, CLIENT-RTT: 90th percentile. RTT (median), RETRANS: toward the endpoint.";
 
+/// The columns of [`HEADER`] that are shown without `--output wide`.
+const USUAL: [usize; 10] = [0, 1, 2, 3, 4, 5, 6, 7, 17, 15];
+
 /// Arguments of `guideway stats`.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
@@ -70,12 +73,24 @@ pub(crate) struct Arguments {
     /// Time that the trends cover, up to 24h
     #[arg(long, value_name = "DURATION", default_value = "5m")]
     history: String,
-    /// Order of the routes; endpoints follow their route
+    /// Order of the routes, and of the endpoints below each
     #[arg(long, value_enum, default_value_t = Order::State)]
     sort: Order,
     /// Output format
-    #[arg(short, long, value_enum, default_value_t = Output::Table)]
-    output: Output,
+    #[arg(short, long, value_enum, default_value_t = Format::Table)]
+    output: Format,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Format {
+    /// The usual columns
+    Table,
+    /// All columns
+    Wide,
+    /// JSON, as returned by the API
+    Json,
+    /// YAML
+    Yaml,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -101,18 +116,29 @@ pub(crate) async fn execute(access: Access, arguments: &Arguments) -> Result<Str
     let items = sorted(&items, arguments.sort);
     let mut found: Vec<Problem> = items.iter().copied().flat_map(problems::of_stats).collect();
     let table = match arguments.output {
-        Output::Json | Output::Yaml => {
+        Format::Json | Format::Yaml => {
             let list = json!({"apiVersion": "guideway.dev/v1alpha1", "kind": "TrafficStatsList", "items": items});
-            return Ok(arguments.output.document(&list).unwrap_or_default());
+            let output = if arguments.output == Format::Json {
+                Output::Json
+            } else {
+                Output::Yaml
+            };
+            return Ok(output.document(&list).unwrap_or_default());
         }
-        Output::Table if items.is_empty() && arguments.listeners => "No listeners found.\n".to_owned(),
-        Output::Table if items.is_empty() => "No routes found.\n".to_owned(),
-        Output::Table => {
-            let mut rows = vec![HEADER.map(str::to_owned)];
-            rows.extend(items.into_iter().map(row));
+        _ if items.is_empty() && arguments.listeners => "No listeners found.\n".to_owned(),
+        _ if items.is_empty() => "No routes found.\n".to_owned(),
+        Format::Table => {
+            writeln!(
+                std::io::stderr(),
+                "RESPONSE: 90th percentile. `-o wide` shows all columns."
+            )
+            .ok();
+            usual_table(&items)
+        }
+        Format::Wide => {
             // On standard error, so that a script reads only the table.
             writeln!(std::io::stderr(), "{LEGEND}").ok();
-            columns::aligned(&rows, "")
+            columns::aligned(&Vec::from_iter(rows(&items)), "")
         }
     };
     if arguments.route.is_none() {
@@ -129,6 +155,15 @@ pub(crate) async fn execute(access: Access, arguments: &Arguments) -> Result<Str
         "" => table,
         lines => format!("{table}\nProblems:\n{lines}"),
     })
+}
+
+fn rows(items: &[&Value]) -> impl Iterator<Item = [String; HEADER.len()]> {
+    std::iter::once(HEADER.map(str::to_owned)).chain(items.iter().copied().map(row))
+}
+
+fn usual_table(items: &[&Value]) -> String {
+    let rows = rows(items).map(|row| USUAL.map(|column| row[column].clone()));
+    columns::aligned(&Vec::from_iter(rows), "")
 }
 
 async fn fetch(client: &Client, arguments: &Arguments) -> Result<Vec<Value>, RequestError> {
@@ -179,8 +214,17 @@ fn sorted(items: &[Value], order: Order) -> Vec<&Value> {
             (Order::Errors, _) => figure("/errors").unwrap_or_default(),
         }
     };
-    let mut groups: Vec<&[Value]> = items.chunk_by(|_, next| next["spec"]["scope"] == "Endpoint").collect();
-    groups.sort_by(|one, other| f64::total_cmp(&weight(&other[0]), &weight(&one[0])));
+    let groups = items.chunk_by(|_, next| next["spec"]["scope"] == "Endpoint");
+    let mut groups: Vec<Vec<&Value>> = groups.map(Vec::from_iter).collect();
+    for group in &mut groups {
+        group[1..].sort_by(|one, other| f64::total_cmp(&weight(other), &weight(one)));
+    }
+    // One slow endpoint of many does not show in its route's percentile.
+    let of_group = |group: &[&Value]| match (order, group.get(1)) {
+        (Order::Response, Some(slowest)) => weight(group[0]).max(weight(slowest)),
+        _ => weight(group[0]),
+    };
+    groups.sort_by(|one, other| f64::total_cmp(&of_group(other), &of_group(one)));
     groups.into_iter().flatten().collect()
 }
 
@@ -273,6 +317,32 @@ mod tests {
         assert_eq!(trend(&json!([0, 1, 0, 0, 1000]), &json!(3)), "·▂·▁█");
         assert_eq!(trend(&json!([0, 0]), &Value::Null), "-");
         assert_eq!(trend(&Value::from(vec![1; 30]), &Value::Null), "█".repeat(10));
+    }
+
+    #[test]
+    fn the_slowest_endpoint_and_its_route_sort_first() {
+        let items = [("Route", 50), ("Endpoint", 50), ("Route", 10), ("Endpoint", 5), ("Endpoint", 900)].map(|(scope, time)| {
+            json!({"spec": {"scope": scope}, "status": {"total": {"responseTime": {"p90Microseconds": time}}}})
+        });
+        assert_eq!(
+            sorted(&items, Order::Response),
+            [2, 4, 3, 0, 1].map(|index| &items[index])
+        );
+    }
+
+    #[test]
+    fn usual_columns_fit_into_120() {
+        let total = json!({
+            "activeSessions": 12_000, "sessions": 12_345_678, "rates": {"sessions": 1234.5}, "bytesFromClient": 1_500_000,
+            "bytesFromEndpoint": 1_500_000, "errors": 1234, "connectFailures": 1234, "responseTime": {"p90Microseconds": 123_456},
+        });
+        let route = json!({
+            "spec": {"scope": "Route", "routeKind": "TCPRoute", "route": "default/postgres"},
+            "status": {"state": "Degraded", "endpoints": {"up": 2, "total": 3}, "total": total, "history": {"sessions": vec![1; 30]}},
+        });
+        let table = usual_table(&[&route]);
+        assert!(table.lines().all(|line| line.chars().count() <= 120), "{table}");
+        assert!(table.contains("123.46ms"), "{table}");
     }
 
     #[test]

@@ -3,7 +3,7 @@
 mod binding;
 mod revoke;
 
-use std::io;
+use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
@@ -45,7 +45,7 @@ pub(crate) struct CreateArgs {
     /// Group of the user; repeatable
     #[arg(long = "group", value_name = "GROUP")]
     groups: Vec<String>,
-    /// Grant this role to the token, such as view, operator, edit, admin or cluster-admin
+    /// Grant this role to the token, such as view, operator, maintainer, edit, admin or cluster-admin
     #[arg(long, value_name = "ROLE", value_parser = NonEmptyStringValueParser::new())]
     role: Option<String>,
     /// Grant the role only in this namespace. Default: in the whole cluster
@@ -98,6 +98,10 @@ pub(crate) async fn execute(access: Access, task: Task) -> Result<(), TokensErro
 
 async fn create(client: &Client, arguments: &CreateArgs) -> Result<String, TokensError> {
     let token = generate(&arguments.user, &arguments.groups, arguments.lifetime)?;
+    let expires = token.record["spec"]["expirationTimestamp"]
+        .as_str()
+        .unwrap_or_default()
+        .to_owned();
     if let Some(role) = &arguments.role {
         let namespace = arguments.namespace.as_deref();
         let kind = binding::role_kind(client, role, namespace).await?;
@@ -112,6 +116,12 @@ async fn create(client: &Client, arguments: &CreateArgs) -> Result<String, Token
     } else {
         client.post(PATH, &token.record).await?;
     }
+    // On standard error, so that a script reads only the token.
+    writeln!(
+        io::stderr(),
+        "The token expires at {expires}; --lifetime sets another time."
+    )
+    .ok();
     Ok(format!("{}\n", token.text))
 }
 

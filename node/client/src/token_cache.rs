@@ -44,6 +44,10 @@ pub struct ProviderSettings {
     #[serde(rename = "cliClientID")]
     pub client_id: Option<String>,
     pub scopes: Vec<String>,
+    #[serde(default)]
+    cli_client_secret: Option<String>,
+    #[serde(default)]
+    pub authorization_parameters: std::collections::BTreeMap<String, String>,
 }
 
 /// Why the file yields no valid ID token.
@@ -59,7 +63,8 @@ pub enum TokenCacheError {
 
 impl ProviderSettings {
     pub async fn discover(&self) -> Result<Provider, ProviderError> {
-        Provider::discover(&self.issuer_url, self.certificate_authority.as_deref()).await
+        let provider = Provider::discover(&self.issuer_url, self.certificate_authority.as_deref()).await?;
+        Ok(provider.with_public_secret(self.cli_client_secret.clone()))
     }
 
     pub fn client_id(&self) -> &str {

@@ -125,13 +125,13 @@ impl Planner {
         let index = applied.index;
         let (previous, data_plane) = (self.previous.clone(), self.data_plane.clone());
         let (pins, leases) = (self.pins.clone(), self.leases.clone());
-        let metrics = self.metrics.clone();
-        let parts = self.parts.clone();
+        let (metrics, parts) = (self.metrics.clone(), self.parts.clone());
         let sealing = ReportedSealing(self.sealing.clone());
         let (own, was_clear, threads) = (self.own.clone(), self.is_clear, self.threads);
         let (node, restrictions) = (self.node, Restrictions::of(&applied.state));
         let is_outdated = self.take_outdated(applied.state.level(), &restrictions);
         let (consensus, own_verdicts) = (self.consensus.clone(), self.own_verdicts.borrow_and_update().clone());
+        let loop_free = previous.clone().filter(|_| !self.loops.borrow().is_possible());
         let work = move || {
             let started = Instant::now();
             let yielder = Yielder::default();
@@ -179,7 +179,7 @@ impl Planner {
             } else {
                 own.refuse(plan.clone())
             };
-            let loops = Loops::find(&plan, &applied.state, node);
+            let loops = Loops::find(&plan, loop_free.as_deref(), &applied.state, node);
             let forbidden = restrictions.on_this_node().forbidden_in(&plan);
             data_plane.apply(parts.serve(loops.break_in(forbidden.reject_in(served))));
             (plan, Some((refused, forbidden, is_clear, loops)))
@@ -242,7 +242,7 @@ impl Planner {
         let restrictions = self.restrictions.clone();
         let compare = move || {
             plan.is_some_and(|plan| {
-                Loops::find(&plan, &state, node) != *loops
+                Loops::find(&plan, None, &state, node) != *loops
                     || restrictions.on_this_node().forbidden_in(&plan) != forbidden
             })
         };

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use super::{StartError, Tasks};
 use crate::controllers::floating::api::ApiAddresses;
-use crate::controllers::key_rotation;
+use crate::controllers::{api_certificates, key_rotation};
 use crate::lifecycle::api_backend::ConsensusCluster;
 
 /// Binds the API's port before a Gateway listener can take it.
@@ -40,6 +40,7 @@ pub(super) fn serve(
         tls.clone(),
         cookie_key.clone(),
     ));
+    servers.spawn(api_certificates::run(consensus.clone(), tls.clone()));
     servers.spawn(key_rotation::update_kubeconfig(
         credentials.clone(),
         config.data_dir.clone(),

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -14,12 +13,9 @@ use guideway_forwarding::Forwarder;
 use guideway_model::health::{CheckTarget, Met};
 use guideway_model::impact::{Comparison, Deadlines, EffectCounts};
 use guideway_model::node::Protocol;
-use guideway_model::session::{
-    LocalSessionId, Rates, Sampling, SessionDetail, SessionEvents, SessionQuery, WatchCursor,
-};
+use guideway_model::session::{LocalSessionId, SessionDetail, SessionEvents, SessionQuery, WatchCursor};
 use guideway_model::{Command, Incarnation, Proposal, State, plan};
 use tokio::sync::watch;
-use tokio::time::sleep;
 
 use super::diagnostics::Diagnostics;
 use super::limits::Limits;
@@ -27,9 +23,6 @@ use super::session_events::EventBuffer;
 use super::{Phase, RpcRequest, RpcResponse, addresses, encode, rebalance, rollout, trace};
 use crate::data_path::DataPath;
 use crate::telemetry::user_events::UserEventLog;
-
-/// Interval between the two samples of a throughput measurement.
-const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Handles RPCs from peers and from this node.
 #[derive(Clone)]
@@ -87,11 +80,6 @@ impl RpcServer {
                 Err(_) => None,
             };
             let bytes = match request {
-                Ok(RpcRequest::Session {
-                    incarnation,
-                    id,
-                    look: Sampling::Measure,
-                }) if incarnation == server.incarnation => server.measure(id).await,
                 Ok(RpcRequest::Trace(query)) => trace::respond(server.data_path(), query).await.as_ref().map(encode),
                 Ok(RpcRequest::Deeds) => Some(encode(&RpcResponse::Deeds(server.user_events.kept()))),
                 Ok(RpcRequest::AddressFaults) => server
@@ -168,26 +156,6 @@ impl RpcServer {
         Some(encode(&RpcResponse::Rollout(observations)))
     }
 
-    /// Samples a session twice to measure its throughput.
-    async fn measure(&self, id: LocalSessionId) -> Option<Bytes> {
-        let data_path = self.data_path()?;
-        let before = data_path
-            .block_on_sessions(move |plane| session_detail(plane, id))
-            .await??;
-        let Some(before) = before else {
-            return Some(encode(&RpcResponse::Session(None)));
-        };
-        sleep(SAMPLE_INTERVAL).await;
-        let after = data_path
-            .block_on_sessions(move |plane| session_detail(plane, id))
-            .await??;
-        let after = after.map(|mut after| {
-            after.rates = Rates::between(&before.row, &after.row);
-            Box::new(after)
-        });
-        Some(encode(&RpcResponse::Session(after)))
-    }
-
     fn data_path(&self) -> Option<DataPath> {
         self.phase.borrow().data_path().cloned()
     }
@@ -226,7 +194,13 @@ impl RpcServer {
             | RpcRequest::Rollout(_) => None,
             RpcRequest::Met(watched) => Some(RpcResponse::Met(self.probe_status(data_plane, &watched)?)),
             RpcRequest::TrafficStats(query) => Some(RpcResponse::TrafficStats(data_plane.traffic_stats(&query))),
-            RpcRequest::ClosedSessions(query) => Some(RpcResponse::ClosedSessions(data_plane.closed_sessions(&query))),
+            RpcRequest::ClosedSessions(query) => {
+                let mut sessions = data_plane.closed_sessions(&query);
+                for session in &mut sessions {
+                    session.incarnation = Some(self.incarnation);
+                }
+                Some(RpcResponse::ClosedSessions(sessions))
+            }
             RpcRequest::Impact { commands } => self.impact(data_path, data_plane, commands),
         }
     }

@@ -136,7 +136,7 @@ async fn port_of_a_host_service_is_reported_and_never_taken() {
     until("status names node, address and errno", async || {
         let (table, _) = expect(0, ["status", "--config", &config]).await;
         let wanted = [
-            "default/db db: Programmed=False",
+            "TCPRoute default/db: PortNotBound",
             "solo",
             &address,
             "EADDRINUSE",

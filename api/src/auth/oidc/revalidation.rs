@@ -24,6 +24,10 @@ const REFRESH_TOKEN: &str = "guideway.dev/oidc-refresh-token";
 const INTERVAL_SECONDS: i64 = 120;
 /// The time until the next try, if the provider does not answer.
 const RETRY_SECONDS: i64 = 30;
+/// How long a session outlasts its last confirmation, while the provider or the cluster's leader does not answer.
+const UNCONFIRMED_SECONDS: i64 = 3600;
+/// From this cluster level on, every node that confirms a session also extends it.
+const BOUNDED_LEVEL: u32 = 10;
 /// From this cluster level on, no node takes a check for a sign-out.
 pub(super) const LEVEL: u32 = 9;
 
@@ -40,6 +44,10 @@ pub(super) fn schedule(
         .seal(refresh_token.as_bytes(), session.metadata.name.as_bytes())
         .ok()?;
     (session.metadata.annotations).insert(REFRESH_TOKEN.to_owned(), hex::encode(sealed));
+    if server.cluster.watch().borrow().state.level() >= BOUNDED_LEVEL {
+        let end = now().unix_seconds + UNCONFIRMED_SECONDS;
+        (session.metadata.annotations).insert(oidc::CONFIRM_BY_ANNOTATION.to_owned(), end.to_string());
+    }
     let latest = now().unix_seconds + INTERVAL_SECONDS;
     set_due(session, expiry.map_or(latest, |expiry| expiry.unix_seconds.min(latest)));
     Some(())
@@ -84,7 +92,7 @@ async fn check(server: &Server, mut session: ApiToken) -> Option<()> {
     let response = discovered.revalidate(client, &refresh_token).await;
     let response = response.inspect_err(|error| tracing::warn!(%error, "failed to check a dashboard session"));
     let Some((id_token, rotated)) = response.ok()? else {
-        return end(server, &session, "the provider has ended the grant").await;
+        return end(server, &session, "the provider has refused its refresh token").await;
     };
     let claims = match id_token {
         Some(token) => bearer::verify(server, &state, provider, &token, &[client.id])

@@ -73,6 +73,8 @@ pub(crate) async fn list(Shared(server): Shared<Arc<Server>>) -> Response<Body> 
             "certificateAuthority": spec.certificate_authority,
             "cliClientID": provider.cli_client_id(),
             "scopes": provider.scopes(),
+            "cliClientSecret": spec.cli_client_secret,
+            "authorizationParameters": spec.authorization_parameters,
         })
     };
     let providers: Vec<Value> = oidc::providers(&state).map(describe).collect();
@@ -94,7 +96,12 @@ pub(crate) async fn start(Shared(server): Shared<Arc<Server>>, request: Request)
     let cache = server.oidc_providers.cache(&state, provider);
     let discovered = cache.refresh().await;
     let discovered = discovered.map_err(|error| bearer::unavailable(provider, &error).status)?;
-    let url = discovered.authorization_url(&provider.spec.client_id, &request, &provider.scopes());
+    let url = discovered.authorization_url_with(
+        &provider.spec.client_id,
+        &request,
+        &provider.scopes(),
+        &provider.spec.authorization_parameters,
+    );
     let transaction = json!(Transaction {
         provider_version: oidc::version(provider),
         expires: now().unix_seconds.saturating_add(TRANSACTION_SECONDS),

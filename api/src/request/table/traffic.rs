@@ -65,6 +65,9 @@ pub(super) static CLOSED_SESSION: &[Column] = &[
     wide("Failed-Endpoints", "Endpoints that failed the session.", |object| {
         short_list(items(object, "/status/failedEndpoints").map(plain))
     }),
+    wide("Source", "The address that the endpoint saw as its client.", |object| {
+        text(object, "/status/sourceAddress")
+    }),
 ];
 
 fn total(object: &Value, field: &str) -> Value {

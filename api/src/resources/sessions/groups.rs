@@ -114,7 +114,7 @@ struct Group {
 fn grouped(state: &State, snapshot: &SessionSnapshot, selection: &SessionSelection, by: &[GroupField]) -> Vec<Group> {
     let mut groups: BTreeMap<Key, Sums> = BTreeMap::new();
     let mut nodes: BTreeMap<NodeId, String> = BTreeMap::new();
-    let filter = selection.filter();
+    let filter = selection.filter_in(state);
     for sample in &snapshot.sessions {
         let id = sample.id.node;
         let node = nodes.entry(id).or_insert_with(|| node_name(state, id));

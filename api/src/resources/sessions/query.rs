@@ -19,6 +19,8 @@ const RENAMED: &[(&str, &str)] = &[
     ("spec.listener.name", "listener"),
     ("spec.listener.gateway", "gateway"),
     ("status.choice.reason", "why"),
+    ("status.sourceAddress", "source"),
+    ("status.survival.survives", "survives"),
 ];
 
 /// Query parameters for comparisons that Kubernetes field selectors lack, with their filter syntax.
@@ -132,6 +134,14 @@ impl SessionSelection {
         &self.query.filter
     }
 
+    /// The filter for the nodes that are live now.
+    pub(super) fn filter_in(&self, state: &State) -> SessionFilter {
+        match state.serving_nodes().filter(|(_, record)| record.live).count() {
+            0 | 1 => self.query.filter.clone().without_peers(),
+            _ => self.query.filter.clone(),
+        }
+    }
+
     /// Whether a session that passes the filter also matches the name and label selectors.
     pub(super) fn selects(&self, id: SessionId) -> bool {
         if self.names.is_empty() {
@@ -158,20 +168,24 @@ impl SessionSelection {
             .iter()
             .find(|term| term.equal)
             .map(|term| encode::parse_name(&term.value));
+        let query = SessionQuery {
+            filter: self.filter_in(state),
+            ..self.query.clone()
+        };
         let mut found = match (self.matches_nothing, only) {
             // A watch needs every node's cursor.
-            _ if self.query.marked => cluster.sessions(self.query.clone()).await,
+            _ if self.query.marked => cluster.sessions(query).await,
             (true, _) | (_, Some(None)) => FoundSessions::default(),
             // The name identifies the node, so query only that one.
             (_, Some(Some(id))) => self.one(state, id, cluster.session(id, Sampling::Glance).await),
-            (false, None) => cluster.sessions(self.query.clone()).await,
+            (false, None) => cluster.sessions(query).await,
         };
         found.page.sessions.retain(|session| self.selects(session.id));
         found
     }
 
     fn one(&self, state: &State, id: SessionId, found: Result<Option<SessionDetail>, NodeSilent>) -> FoundSessions {
-        let filter = &self.query.filter;
+        let filter = self.filter_in(state);
         let sessions = match found {
             Ok(found) => found.map(|detail| detail.row),
             Err(NodeSilent { node }) => {

@@ -29,6 +29,12 @@ pub(crate) struct ClosedSpec {
     /// namespace/name of the route; absent if none matched.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) route: Option<String>,
+    /// The name of the Session that it was; absent if it was refused at once.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) session: Option<String>,
+    /// The port that the client dialled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) port: Option<u16>,
     /// address:port of the client.
     pub(crate) client: String,
     /// address:port of the last endpoint that was tried; absent if there was none.
@@ -55,6 +61,9 @@ pub(crate) struct ClosedStatus {
     pub(crate) connect_failed: bool,
     /// The endpoints that did not accept it, and the one at which it ended with an error.
     pub(crate) failed_endpoints: Vec<String>,
+    /// address:port that the endpoint saw as its client; absent with DirectReturn, where it saw the client.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) source_address: Option<String>,
     /// Connection attempts.
     pub(crate) tries: u8,
     /// errno of the last failed attempt, such as 111 for ECONNREFUSED.

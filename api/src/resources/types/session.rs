@@ -30,6 +30,9 @@ pub(crate) struct SessionSpec {
     pub(crate) protocol: TransportProtocol,
     /// The listener that accepted the session.
     pub(crate) listener: ListenerRef,
+    /// The port that the client dialled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) port: Option<u16>,
     /// address:port of the client. With PROXY protocol, the source address in the header.
     pub(crate) client: SocketAddr,
     /// namespace/name of the route; absent until a route has matched.
@@ -84,13 +87,13 @@ pub(crate) struct SessionStatus {
     /// Why the session was closed. Only in the DELETED event of a watch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) close_reason: Option<String>,
-    /// Current throughput, measured between two samples. Omitted in lists and watches.
+    /// Throughput during the two seconds for which a get waits. Omitted in lists and watches, and with `?rates=false`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) rates: Option<SessionRates>,
     /// Destination address that the client connected to. Omitted in lists and watches.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) dialled_address: Option<SocketAddr>,
-    /// Source address of the node's connection to the endpoint. Omitted in lists and watches.
+    /// address:port that the endpoint sees as its client; absent with DirectReturn, where it sees the client.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) source_address: Option<SocketAddr>,
     /// Identity in the client's certificate. Omitted in lists and watches.

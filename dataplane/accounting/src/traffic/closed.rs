@@ -14,7 +14,7 @@ use guideway_plan::NodeId;
 use guideway_plan::meta::UnixMillis;
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::ListenerName;
-use guideway_plan::session::Performance;
+use guideway_plan::session::{LocalSessionId, Performance};
 use guideway_plan::traffic::{ClosedId, ClosedSession, Outcome};
 
 use super::outcome::{is_error, outcome};
@@ -52,6 +52,12 @@ pub struct ClosedRecord {
     pub reason: CloseReason,
     /// The client's address.
     pub client: SocketAddr,
+    /// The ID that it had while it was open.
+    pub session: Option<LocalSessionId>,
+    /// The port that the client dialled.
+    pub port: u16,
+    /// The node's address toward the endpoint.
+    pub source: Option<SocketAddr>,
     /// The last endpoint that was tried.
     pub endpoint: Option<SocketAddr>,
     /// Whether `endpoint` accepted the session.
@@ -106,6 +112,9 @@ impl ClosedRecord {
             protocol,
             reason,
             client,
+            session: None,
+            port: 0,
+            source: None,
             endpoint: None,
             connected: false,
             failed_attempts: Vec::new(),
@@ -145,6 +154,10 @@ impl ClosedRecord {
             listener: ListenerName::clone(listener),
             route: route.to_string(),
             client: self.client,
+            session: self.session,
+            incarnation: None,
+            port: self.port,
+            source: self.source,
             endpoint: self.endpoint,
             failed_endpoints,
             connect_failed,

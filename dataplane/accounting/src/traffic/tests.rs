@@ -122,6 +122,7 @@ fn external_sessions_count_across_batches() {
     let (registry, names) = (Arc::new(TrafficRegistry::new()), names("db"));
     let report = |endpoint: Option<SocketAddr>, events: &[ExternalEvent]| {
         let session = ExternalSession {
+            id: None,
             socket: names.socket,
             listener: Arc::clone(&names.listener),
             route: Arc::clone(&names.route),

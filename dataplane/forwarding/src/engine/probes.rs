@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
+use guideway_plan::plan::{Entry, Pool};
 use guideway_plan::resource::ForwardingMode;
 
 use super::listeners::endpoints;
@@ -37,6 +38,10 @@ struct Probe {
     has_answered: bool,
 }
 
+fn is_translated(pool: &Pool, entry: u16) -> bool {
+    matches!(pool.entries.get(usize::from(entry)), Some(Entry::Endpoint { upstream, .. }) if upstream.settings.is_translated_by_endpoint)
+}
+
 impl Probes {
     /// Whether an endpoint has missed its first probe, and has not answered the second yet.
     pub(super) fn has_never_answered(&self, address: IpAddr, endpoint: IpAddr) -> bool {
@@ -62,7 +67,9 @@ impl Probes {
             .filter(|(service, _)| service.mode == ForwardingMode::DirectReturn)
         {
             let ready = endpoints(service, pool)
-                .filter(|(entry, _)| pool.is_ready(*entry) && inputs.cluster.holds(service.address));
+                .filter(|(entry, _)| pool.is_ready(*entry) && inputs.cluster.holds(service.address))
+                // kube-proxy answers neither for UDP ports nor to sources outside `loadBalancerSourceRanges`.
+                .filter(|(entry, _)| !is_translated(pool, *entry));
             for (_, endpoint) in ready.filter(|(_, endpoint)| !inputs.avoided.contains(&(pool.id.clone(), *endpoint))) {
                 let path = program.routes.path(endpoint.ip()).filter(|path| path.is_on_link);
                 let Some((own, hop)) = path.and_then(|path| Some((path.own?, path.hop))) else {

@@ -5,9 +5,10 @@ mod parse;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use guideway_resources::network::Network;
+use guideway_resources::settings::ForwardingMode;
 use serde::{Deserialize, Serialize};
 
+use super::address_match::AddressMatch;
 use super::{SessionQueryError, SessionRow, SessionState};
 use crate::node::{NodeId, Protocol};
 use crate::plan::Why;
@@ -51,6 +52,16 @@ enum Field {
     Idle(Bound<Duration>),
     /// Total of both directions.
     Bytes(Bound<u64>),
+    /// The port that the client dialled.
+    Port(u16),
+    /// The address that the endpoint sees as its client.
+    Source(AddressMatch),
+    /// The client or the source.
+    Address(AddressMatch),
+    /// Another node would continue the session.
+    Survives {
+        has_peer: bool,
+    },
 }
 
 /// A name with an optional namespace.
@@ -58,15 +69,6 @@ enum Field {
 struct Named {
     namespace: Option<String>,
     name: String,
-}
-
-/// Matches a client or endpoint address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum AddressMatch {
-    /// Address and port.
-    Socket(SocketAddr),
-    /// A CIDR, with any port.
-    Network(Network),
 }
 
 /// An exclusive numeric bound.
@@ -127,6 +129,17 @@ impl SessionFilter {
         self
     }
 
+    /// The filter for a cluster with one live node, where no session survives.
+    #[must_use]
+    pub fn without_peers(mut self) -> SessionFilter {
+        for test in &mut self.tests {
+            if let Field::Survives { has_peer } = &mut test.field {
+                *has_peer = false;
+            }
+        }
+        self
+    }
+
     /// Whether a node's sessions can match. Other nodes need not be queried.
     pub fn wants_node(&self, node: NodeId, name: &str) -> bool {
         self.tests.iter().all(|test| match &test.field {
@@ -143,7 +156,11 @@ impl SessionFilter {
             Field::Age(_) => Some("age"),
             Field::Idle(_) => Some("idle"),
             Field::Bytes(_) => Some("bytes"),
+            Field::Survives { .. } => Some("survives"),
             Field::Node(_)
+            | Field::Port(_)
+            | Field::Source(_)
+            | Field::Address(_)
             | Field::Listener(_)
             | Field::Gateway(_)
             | Field::Route(_)
@@ -177,8 +194,15 @@ impl Field {
                 route.is_some_and(|(namespace, name)| named.matches(namespace, name))
             }
             Field::Namespace(namespace) => row.namespace() == namespace,
-            Field::Endpoint(index) => row.endpoint.is_some_and(|endpoint| index.contains(endpoint)),
-            Field::Client(index) => index.contains(row.client),
+            Field::Endpoint(wanted) => row.endpoint.is_some_and(|endpoint| wanted.matches(endpoint)),
+            Field::Client(wanted) => wanted.matches(row.client),
+            Field::Port(port) => row.port == *port,
+            Field::Source(wanted) if row.forwarding() == ForwardingMode::DirectReturn => wanted.matches(row.client),
+            Field::Source(wanted) => row.source.is_some_and(|source| wanted.matches(source)),
+            Field::Address(wanted) => {
+                wanted.matches(row.client) || row.source.is_some_and(|source| wanted.matches(source))
+            }
+            Field::Survives { has_peer } => *has_peer && row.forwarding() != ForwardingMode::Proxy,
             Field::Protocol(protocol) => row.id.protocol == *protocol,
             Field::State(state) => row.state == *state,
             Field::Sni(name) => row.sni.as_ref().is_some_and(|sni| sni.eq_ignore_ascii_case(name)),
@@ -193,15 +217,6 @@ impl Field {
 impl Named {
     fn matches(&self, namespace: &str, name: &str) -> bool {
         self.name == name && self.namespace.as_ref().is_none_or(|wanted| wanted == namespace)
-    }
-}
-
-impl AddressMatch {
-    fn contains(&self, address: SocketAddr) -> bool {
-        match self {
-            AddressMatch::Socket(wanted) => canonical(address) == *wanted,
-            AddressMatch::Network(network) => network.contains(address.ip()),
-        }
     }
 }
 

@@ -5,12 +5,12 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use guideway_resources::meta::UnixMillis;
-use guideway_resources::network::Network;
 use serde::{Deserialize, Serialize};
 
-use crate::node::{NodeId, Protocol};
+use crate::node::{Incarnation, NodeId, Protocol};
 use crate::plan::ListenerName;
-use crate::session::Performance;
+pub use crate::session::address_match::AddressMatch;
+use crate::session::{LocalSessionId, Performance, SessionId, is_default};
 
 /// A class of close reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +51,18 @@ pub struct ClosedSession {
     pub route: String,
     /// The client, from the PROXY header if there was one.
     pub client: SocketAddr,
+    /// The ID that it had on its node while it was open.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session: Option<LocalSessionId>,
+    /// The node's incarnation. The data plane does not know it, so the node adds it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incarnation: Option<Incarnation>,
+    /// The port that the client dialled; 0 from a node before 0.5.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub port: u16,
+    /// The node's address toward the endpoint; `None` without an endpoint, and with DirectReturn.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<SocketAddr>,
     /// The last endpoint that was tried.
     pub endpoint: Option<SocketAddr>,
     /// The endpoints that did not accept it, and the one at which it ended with an error.
@@ -122,20 +134,17 @@ pub enum ClosedField {
     Outcome(Outcome),
     /// [`ClosedSession::error`]
     Error(bool),
+    /// [`ClosedSession::session_id`]
+    Session(SessionId),
+    /// The port that the client dialled.
+    Port(u16),
+    /// The address that the endpoint saw as its client.
+    Source(AddressMatch),
 }
 
 /// `name`, or `namespace/name`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NameMatch(pub String);
-
-/// An address with a port, or any port of a network.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AddressMatch {
-    /// Address and port.
-    Socket(SocketAddr),
-    /// An address or a CIDR.
-    Network(Network),
-}
 
 impl ClosedId {
     /// Parses what `Display` writes.
@@ -165,6 +174,15 @@ impl ClosedSession {
         }
     }
 
+    /// The name that it had while it was open.
+    pub fn session_id(&self) -> Option<SessionId> {
+        Some(SessionId {
+            node: self.id.node,
+            incarnation: self.incarnation?,
+            local: self.session?,
+        })
+    }
+
     fn has(&self, field: &ClosedField) -> bool {
         match field {
             ClosedField::Name(name) => ClosedId::parse(name) == Some(self.id),
@@ -184,6 +202,15 @@ impl ClosedSession {
             ClosedField::Reason(reason) => self.reason == *reason,
             ClosedField::Outcome(outcome) => self.outcome == *outcome,
             ClosedField::Error(wanted) => self.error == *wanted,
+            ClosedField::Session(id) => {
+                (self.id.node, self.session) == (id.node, Some(id.local))
+                    && self.incarnation.is_none_or(|own| own == id.incarnation)
+            }
+            ClosedField::Port(port) => self.port == *port,
+            ClosedField::Source(wanted) => {
+                let is_direct = self.bytes_from_endpoint.is_none();
+                (self.source.or(is_direct.then_some(self.client))).is_some_and(|source| wanted.matches(source))
+            }
         }
     }
 }
@@ -205,22 +232,5 @@ impl ClosedQuery {
 impl NameMatch {
     fn matches(&self, namespace: &str, name: &str) -> bool {
         self.0 == name || self.0.split_once('/') == Some((namespace, name))
-    }
-}
-
-impl AddressMatch {
-    /// Parses `10.0.0.7:5432`, `10.0.0.7` or `10.0.0.0/8`.
-    pub fn parse(text: &str) -> Option<AddressMatch> {
-        let socket = text.parse().ok().map(AddressMatch::Socket);
-        socket.or_else(|| text.parse().ok().map(AddressMatch::Network))
-    }
-
-    fn matches(&self, address: SocketAddr) -> bool {
-        match self {
-            AddressMatch::Socket(wanted) => {
-                wanted.ip().to_canonical() == address.ip().to_canonical() && wanted.port() == address.port()
-            }
-            AddressMatch::Network(network) => network.contains(address.ip()),
-        }
     }
 }

@@ -62,6 +62,7 @@ pub(super) const API_TOKEN: &[Row] = &[applies("", "user groups secretHash expir
 pub(super) const OIDC_PROVIDER: &[Row] = &[
     applies("", "issuerURL certificateAuthority displayName sessionLifetime"),
     applies("", "clientID cliClientID audiences scopes requiredClaims"),
+    applies("", "cliClientSecret authorizationParameters").since(10),
     applies("", "usernameClaim usernamePrefix groupsClaim groupsPrefix"),
     applies("clientSecretRef", "namespace name"),
 ];
@@ -74,6 +75,8 @@ pub(super) const IP_ADDRESS_POOL: &[Row] = &[
         "priority sharing defaultForwardingMode withdrawWhenDown hook placement",
     )
     .since(8),
+    applies("", "apiCertificate").since(10),
+    applies("apiCertificate", "hostname namespace secretName"),
     applies("placement", "spread preferredNodes failbackAfter"),
     noted(
         "",
@@ -92,7 +95,8 @@ pub(super) const EXPOSURE_POLICY: &[Row] = &[
 ];
 
 pub(super) const KUBERNETES_SOURCE: &[Row] = &[
-    applies("", "endpoints namespaces"),
+    applies("", "endpoints").values(&[("DirectReturn", 10)]),
+    applies("", "namespaces"),
     applies("", "servicesWithoutClass disconnect").since(8),
     applies("kubeconfigSecretRef", "namespace name"),
 ];

@@ -106,7 +106,7 @@ pub(super) const SERVICE: &[Row] = &[
         "spec",
         "externalTrafficPolicy internalTrafficPolicy",
         |found| found.value == "Local",
-        "Local has no effect, because every node reaches every endpoint; to pass on the client's address, set \
+        "Local has no effect outside Kubernetes, because every node reaches every endpoint; to pass on the client's address, set \
          preserveClientAddress or proxyProtocol in a BackendTrafficPolicy",
     ),
     ignored(

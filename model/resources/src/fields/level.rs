@@ -1,6 +1,9 @@
 //! The cluster level that an object's fields need.
 
+use std::collections::BTreeMap;
+
 use super::{Raise, Row, entries, find, groups};
+use crate::kind::Kind;
 use crate::object::Object;
 
 /// The lowest cluster level whose binaries keep every field that an object sets.
@@ -22,5 +25,21 @@ pub fn level_of(object: &Object) -> u32 {
             level = of_values.chain(raised).fold(level.max(row.level), u32::max);
         }
     }
-    level
+    let parents = parent_levels(kind).into_iter();
+    let set = parents.filter(|(path, since)| *since > level && !find(&json, path).is_empty());
+    set.map(|(_, since)| since).max().unwrap_or(level)
+}
+
+/// The level of each object and list that has fields: that of its oldest. It can be set although none of them is.
+fn parent_levels(kind: Kind) -> BTreeMap<String, u32> {
+    let mut levels = BTreeMap::new();
+    for (path, row) in entries(groups(kind)) {
+        for (end, _) in path.match_indices('.') {
+            let level = levels
+                .entry(path[..end].trim_end_matches("[]").to_owned())
+                .or_insert(row.level);
+            *level = row.level.min(*level);
+        }
+    }
+    levels
 }

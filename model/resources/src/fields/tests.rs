@@ -46,10 +46,22 @@ fn table_lists_exactly_the_schema_fields() {
 
 /// The cluster level of the first release whose schemas have each field, as `Kind.path`, and each value, as `Kind.path = "value"`.
 fn released_levels() -> BTreeMap<String, u32> {
-    let releases = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../chaos-tests/released");
+    macro_rules! interfaces {
+        ($version:literal) => {
+            include_str!(concat!(
+                "../../../../chaos-tests/released/",
+                $version,
+                "/interfaces.txt"
+            ))
+        };
+    }
     let mut levels = BTreeMap::new();
-    for (version, level) in [("0.1.0", 6), ("0.2.0", 7), ("0.3.0", 8), ("0.4.0", 9)] {
-        let interfaces = std::fs::read_to_string(releases.join(version).join("interfaces.txt")).expect(version);
+    for (interfaces, level) in [
+        (interfaces!("0.1.0"), 6),
+        (interfaces!("0.2.0"), 7),
+        (interfaces!("0.3.0"), 8),
+        (interfaces!("0.4.0"), 9),
+    ] {
         for line in interfaces.lines().filter(|line| line.starts_with("schema ")) {
             let (name, value) = line.split_once(" = ").unzip();
             let name = name.unwrap_or(line).rsplit('/').next().unwrap_or_default();

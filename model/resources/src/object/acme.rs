@@ -1,8 +1,8 @@
-//! The keys of ACMEIssuers and ACMECertificates, and of their Secrets.
+//! The keys of ACMEIssuers and ACMECertificates, of their Secrets, and of the API's.
 
 use super::{Object, ObjectKey};
 use crate::kind::Kind;
-use crate::resource::{AcmeCertificate, AcmeIssuer};
+use crate::resource::{AcmeCertificate, AcmeIssuer, ApiCertificate};
 
 impl Object {
     /// The UID prefix of the Secrets that the ACME client writes. Users cannot choose a UID, so they cannot forge one.
@@ -60,5 +60,12 @@ fn key(kind: Kind, namespace: &str, name: String) -> ObjectKey {
         kind,
         namespace: namespace.to_owned(),
         name,
+    }
+}
+
+impl ApiCertificate {
+    /// The key of the Secret.
+    pub fn secret(&self) -> ObjectKey {
+        key(Kind::Secret, &self.namespace, self.secret_name.clone())
     }
 }

@@ -205,6 +205,7 @@ impl BackendTrafficPolicySpec {
                 one_way: self.udp.mode == UdpMode::OneWay,
                 expected_replies: self.udp.expected_replies,
             },
+            is_translated_by_endpoint: false,
             refusals: crate::settings::KernelRefusals::default(),
         }
     }

@@ -27,6 +27,30 @@ pub struct IpAddressPool {
     pub status: IpAddressPoolStatus,
 }
 
+/// The certificate that the API presents for one DNS name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ApiCertificate {
+    /// The DNS name, which should resolve to `apiAddress`.
+    #[schemars(length(min = 1, max = 253), regex(pattern = format::DNS_SUBDOMAIN))]
+    pub hostname: String,
+    /// Namespace of the Secret.
+    #[schemars(length(min = 1, max = 63), regex(pattern = format::DNS_LABEL))]
+    pub namespace: String,
+    /// Name of a Secret of the type `kubernetes.io/tls`, which an ACMECertificate may write.
+    #[schemars(length(min = 1, max = 253))]
+    pub secret_name: String,
+}
+
+impl ApiCertificate {
+    fn check(&self, errors: &mut FieldErrors) {
+        if self.hostname.parse::<IpAddr>().is_ok() {
+            let rule = "must be a DNS name, because clients send no server name for an address";
+            errors.invalid_text("spec.apiCertificate.hostname", &self.hostname, rule);
+        }
+    }
+}
+
 /// `spec` of an IPAddressPool.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -63,6 +87,9 @@ pub struct IpAddressPoolSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>", ip)]
     pub api_address: Option<IpAddr>,
+    /// A certificate of your own for the API and the dashboard. Clients that ask for another name get the cluster's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub api_certificate: Option<ApiCertificate>,
     /// Proxy or Auto: the mode of routes on these addresses whose BackendTrafficPolicy sets none. Default Proxy.
     #[serde(default, skip_serializing_if = "is_default")]
     pub default_forwarding_mode: ForwardingMode,
@@ -278,6 +305,9 @@ impl Rules for IpAddressPool {
                 errors.invalid_text("spec.interface", interface, "must be an interface name such as eth0");
             }
         }
+        spec.api_certificate
+            .iter()
+            .for_each(|certificate| certificate.check(errors));
         if let Some(address) = spec.api_address {
             if spec.purpose == PoolPurpose::Source {
                 errors.forbidden("spec.apiAddress", "must only be set when purpose is Listener");

@@ -64,6 +64,9 @@ pub enum KubernetesEndpoints {
     Pod,
     /// To the Service's node ports on the Kubernetes nodes.
     NodePort,
+    /// Unchanged to the Kubernetes nodes, where kube-proxy translates the address of a Service of type LoadBalancer. The nodes must share a
+    /// segment with Guideway's. Gateways use node ports.
+    DirectReturn,
 }
 
 /// `status` of a KubernetesSource.

@@ -17,6 +17,9 @@ use crate::validation::FieldErrors;
 /// The prefixes of Guideway's own users and groups.
 const RESERVED_PREFIXES: [&str; 2] = ["system:", "token:"];
 
+/// The parameters that make the authorization code flow work and keep it safe.
+const OWN_PARAMETERS: &str = "client_id code_challenge code_challenge_method nonce redirect_uri request request_uri response_mode response_type scope state";
+
 /// guideway.dev/v1alpha1 OIDCProvider: an OpenID Connect provider whose users may sign in to the dashboard, and whose ID tokens
 /// the API accepts. Changing its spec or deleting it ends its dashboard sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -58,6 +61,14 @@ pub struct OidcProviderSpec {
     #[serde(rename = "cliClientID", skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub cli_client_id: Option<String>,
+    /// The secret of `cliClientID`, for a provider that demands one of a desktop client. Anyone who reaches the API can read it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub cli_client_secret: Option<String>,
+    /// More parameters of the authorization request, such as `access_type: offline`. `prompt: ""` removes the `prompt=consent` that the
+    /// scope `offline_access` adds.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub authorization_parameters: BTreeMap<String, String>,
     /// Audiences that a bearer token may have, besides the two client IDs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(min = 1, max = 253)))]
@@ -192,6 +203,24 @@ impl Rules for OidcProvider {
                 let rule = "must be printable ASCII without spaces; list each scope separately";
                 errors.invalid_text(format!("spec.scopes[{index}]"), scope, rule);
             }
+        }
+        for (name, value) in &spec.authorization_parameters {
+            let field = format!("spec.authorizationParameters[{name}]");
+            if OWN_PARAMETERS.split(' ').any(|own| own == name) {
+                errors.forbidden(field, "Guideway sets this parameter itself; remove it");
+            } else if name.is_empty() || name.len() + value.len() > 512 || spec.authorization_parameters.len() > 16 {
+                errors.invalid_text(
+                    field,
+                    value,
+                    "must be one of at most 16 parameters, with a name, and of at most 512 bytes",
+                );
+            }
+        }
+        if spec.cli_client_secret.is_some() && spec.cli_client_id.is_none() {
+            errors.forbidden(
+                "spec.cliClientSecret",
+                "must only be set with cliClientID, because it is published",
+            );
         }
         DurationBounds::SESSION.check(spec.session_lifetime.as_ref(), "spec.sessionLifetime", errors);
     }

@@ -76,6 +76,8 @@ fn sessions(plan: &Plan, listener: &str) -> Vec<SessionRow> {
             packets: [0; 2],
             handover: None,
             is_answered: false,
+            port: 5432,
+            source: None,
         }
     });
     rows.collect()

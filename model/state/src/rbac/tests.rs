@@ -346,6 +346,7 @@ fn new_cluster_has_built_in_roles() {
             "admin",
             "cluster-admin",
             "edit",
+            "maintainer",
             "operator",
             "system:monitoring",
             "view"

@@ -52,10 +52,12 @@ pub(super) fn key(affinity: &AffinityKind, kind: KeyKind, client: SocketAddr) ->
     match affinity {
         AffinityKind::FiveTuple => {
             let what = match kind {
-                KeyKind::Flow => "a flow, which follows a pin if it moves to another node",
-                KeyKind::Relayed | KeyKind::Client => "a connection, which stays on its socket and needs no pin",
+                KeyKind::Flow => "flow, which keeps it on another node too",
+                KeyKind::Relayed | KeyKind::Client => "connection",
             };
-            format!("affinity is FiveTuple: the client's address and port, {client}, are hashed for {what}")
+            format!(
+                "the route has no client affinity, so the client's address and port, {client}, select the endpoint of each {what}"
+            )
         }
         AffinityKind::ClientIp {
             v4_prefix,

@@ -80,8 +80,7 @@ fn steps_have_expected_text() {
     assert_eq!(found.steps[..5], [
         "listener \"pg\" of Gateway default/g listens on TCP port 5432".to_owned(),
         "TCPRoute default/r carries all of its traffic".to_owned(),
-        "affinity is FiveTuple: the client's address and port, 192.0.2.7:50000, are hashed for a connection, which stays on \
-         its socket and needs no pin".to_owned(),
+        "the route has no client affinity, so the client's address and port, 192.0.2.7:50000, select the endpoint of each connection".to_owned(),
         format!("row {row} of 65537 in the table of generation {generation} selects {endpoint} of Service/default/s"),
         format!("so it goes to {endpoint} of Service/default/s: the active table selects it"),
     ]);

@@ -20,6 +20,7 @@ use guideway_resources::kind::Kind;
 use guideway_resources::level;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
+use guideway_resources::resource::ApiCertificate;
 use guideway_resources::resource::{Announce, FloatingAddress, IpAddressPool};
 use guideway_status::exposure::own_addresses;
 
@@ -70,6 +71,11 @@ impl State {
     /// The floating addresses of the API.
     pub fn api_addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.address_pools().filter_map(|pool| pool.spec.api_address)
+    }
+
+    /// The operator's certificates for the API, each with its pool's `apiAddress`, in the order of the pools' names.
+    pub fn api_certificates(&self) -> impl Iterator<Item = (&ApiCertificate, Option<IpAddr>)> {
+        (self.address_pools()).filter_map(|pool| Some((pool.spec.api_certificate.as_ref()?, pool.spec.api_address)))
     }
 
     /// The addresses that are allocated to a Gateway, Service or pool, ascending.

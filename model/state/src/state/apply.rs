@@ -361,7 +361,7 @@ impl State {
         class.spec.description = Some("The Gateways of this cluster.".to_owned());
         self.insert_new(batch, Object::GatewayClass(Arc::new(class)), class_uid);
         self.add_built_in_roles(batch);
-        self.add_monitoring_role(batch);
+        self.add_later_roles(batch);
         self.join_node(node)
     }
 
@@ -434,7 +434,7 @@ impl State {
                     return Err(Refusal::Invalid { key, causes });
                 }
                 check_built_in_role(stored, &object)?;
-                self.check_monitoring_role(stored, Some(&object))?;
+                self.check_added_role(stored, Some(&object))?;
                 self.admit_drain(&object, Some(stored))?;
                 self.admit_ban(&object, Some(stored))?;
                 self.admit_addresses(&object, Some(stored))?;
@@ -459,7 +459,7 @@ impl State {
         self.admit_address_deletion(self.expect(key, expected, uid)?)?;
         check_not_built_in(key)?;
         self.remove_mirrored(batch, key);
-        self.check_monitoring_role(self.expect(key, expected, uid)?, None)?;
+        self.check_added_role(self.expect(key, expected, uid)?, None)?;
         if key.kind == Kind::Namespace {
             for content in self.contents_of(&key.name) {
                 self.remove(batch, &content);

@@ -8,6 +8,7 @@ use guideway_compiler::record::names;
 use guideway_plan::node::NodeId;
 use guideway_resources::kind::Kind;
 use guideway_resources::meta::{Timestamp, Uid, UnixMillis};
+use guideway_resources::mirror::has_direct_return;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{
@@ -369,11 +370,17 @@ impl State {
         let mut holders = BTreeSet::new();
         for key in self.index.holders_of_ip.of(&ip) {
             match self.objects.get(key) {
-                Some(Object::EndpointSlice(slice)) if slice.ports.iter().any(|found| found.port == Some(port)) => {
+                Some(Object::EndpointSlice(slice)) => {
                     let service = slice.service_name();
                     let service = service.map(|service| Name::new(&key.namespace, service).key(Kind::Service));
-                    // A slice without a Service counts too, although no route reaches it.
-                    holders.insert(service.unwrap_or_else(|| key.clone()));
+                    // With DirectReturn, a Kubernetes node gets packets for the Service's own port.
+                    let is_direct = matches!(service.as_ref().and_then(|service| self.objects.get(service)),
+                        Some(Object::Service(service))
+                            if has_direct_return(service) && service.spec.ports.iter().any(|found| found.port == port));
+                    if is_direct || slice.ports.iter().any(|found| found.port == Some(port)) {
+                        // A slice without a Service counts too, although no route reaches it.
+                        holders.insert(service.unwrap_or_else(|| key.clone()));
+                    }
                 }
                 Some(Object::Endpoints(endpoints)) if endpoints.has(ip, port) => {
                     holders.insert(Name::of_key(key).key(Kind::Service));

@@ -172,7 +172,7 @@ impl State {
             self.level = level;
             events.finalized = true;
             self.renew_built_in_roles(batch);
-            self.add_monitoring_role(batch);
+            self.add_later_roles(batch);
         }
     }
 

@@ -8,6 +8,7 @@ use guideway_resources::resource::{
     AnyPolicy, AnyRoute, BackendEndpoint, BackendTrafficPolicy, ClientTrafficPolicy, Failback, Gateway, IpProtocol,
     Listener, OidcProvider, SessionAffinity,
 };
+use guideway_resources::resource::{Ban, IpAddressPool, Secret};
 use guideway_status::index::{backend_key, parent_key, parent_of_set, target_key};
 use guideway_status::listener::terminates;
 use guideway_status::owner::Owner;
@@ -48,18 +49,10 @@ impl State {
                 warnings.extend(error.map(|error| format!("spec.parentRef: {error}")));
             }
             Object::Secret(_) | Object::ConfigMap(_) => warnings.extend(self.unusable_input_warnings(object, together)),
+            Object::IpAddressPool(pool) => warnings.extend(context.api_certificate_error(pool)),
             Object::OidcProvider(provider) => warnings.extend(context.missing_client_secret(provider)),
             Object::AcmeCertificate(certificate) => warnings.extend(self.acme_warning(certificate, together)),
-            Object::Ban(ban) => {
-                for (index, gateway) in ban.spec.gateways.iter().enumerate() {
-                    let key = Name::new(&gateway.namespace, &gateway.name).key(Kind::Gateway);
-                    if context.get(&key).is_none() {
-                        warnings.push(format!(
-                            "spec.gateways[{index}]: there is no {key}, so it refuses nobody; create it or correct the name"
-                        ));
-                    }
-                }
-            }
+            Object::Ban(ban) => warnings.extend(context.missing_gateways(ban)),
             Object::Backend(backend) if backend.spec.endpoints.iter().any(|endpoint| endpoint.quorum.is_some()) => {
                 let mut written = vec![object];
                 written.extend(together);
@@ -143,6 +136,31 @@ impl State {
 }
 
 impl Context<'_> {
+    fn missing_gateways(&self, ban: &Ban) -> impl Iterator<Item = String> {
+        ban.spec.gateways.iter().enumerate().filter_map(|(index, gateway)| {
+            let key = Name::new(&gateway.namespace, &gateway.name).key(Kind::Gateway);
+            (self.get(&key).is_none()).then(|| {
+                format!(
+                    "spec.gateways[{index}]: there is no {key}, so it refuses nobody; create it or correct the name"
+                )
+            })
+        })
+    }
+
+    fn api_certificate_error(&self, pool: &IpAddressPool) -> Option<String> {
+        let wanted = pool.spec.api_certificate.as_ref()?;
+        let key = wanted.secret();
+        let error = match self.get(&key) {
+            Some(Object::Secret(secret)) if secret.secret_type == Secret::TLS => return None,
+            Some(_) => format!("{key} does not have the type {}", Secret::TLS),
+            None => format!("there is no {key} yet"),
+        };
+        Some(format!(
+            "spec.apiCertificate: {error}, so the API presents the cluster's certificate for {}",
+            wanted.hostname
+        ))
+    }
+
     fn missing_client_secret(&self, provider: &OidcProvider) -> Option<String> {
         let reference = provider.spec.client_secret_ref.as_ref()?;
         let key = Name::new(&reference.namespace, &reference.name).key(Kind::Secret);

@@ -35,7 +35,7 @@ struct Redirect {
 /// Sends the user's browser to the provider, and redeems the code that comes back.
 pub(super) async fn sign_in(
     provider: &Provider,
-    client_id: &str,
+    settings: &guideway_client::token_cache::ProviderSettings,
     scopes: &[String],
     args: &LoginArgs,
 ) -> Result<Tokens, LoginError> {
@@ -48,7 +48,8 @@ pub(super) async fn sign_in(
     let router = router(request.state().to_owned(), sender);
     let mut server = JoinSet::new();
     server.spawn(async move { axum::serve(listener, router).await });
-    let url = provider.authorization_url(client_id, &request, scopes);
+    let client_id = settings.client_id();
+    let url = provider.authorization_url_with(client_id, &request, scopes, &settings.authorization_parameters);
     instruct(&format!("Sign in at {url}"));
     if !args.no_browser {
         open_browser(&url);

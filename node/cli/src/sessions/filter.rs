@@ -27,7 +27,16 @@ pub(super) struct Filter {
     /// Route of the session
     #[arg(long, value_name = "NAMESPACE/NAME")]
     route: Option<String>,
-    /// Client IP:port, IP address, or CIDR such as 10.0.0.0/8
+    /// Port that the client dialled
+    #[arg(long, value_name = "PORT")]
+    port: Option<u16>,
+    /// What the endpoint sees as its client, and writes to its log: IP:port, :port, IP address or CIDR
+    #[arg(long, value_name = "SOURCE")]
+    source: Option<String>,
+    /// Whether the session would survive the loss of its node
+    #[arg(long, value_name = "ANSWER", value_parser = ["yes", "no"])]
+    survives: Option<String>,
+    /// Client IP:port, :port, IP address, or CIDR such as 10.0.0.0/8
     #[arg(long, value_name = "CLIENT")]
     client: Option<String>,
     /// Endpoint of the session
@@ -90,6 +99,12 @@ impl Filter {
             ("spec.listener.name", self.listener.clone()),
             ("spec.route", self.route.clone()),
             ("spec.endpoint", self.endpoint.clone()),
+            ("spec.port", self.port.map(|port| port.to_string())),
+            ("status.sourceAddress", self.source.clone()),
+            (
+                "status.survival.survives",
+                self.survives.as_ref().map(|answer| (answer == "yes").to_string()),
+            ),
             ("spec.client", client.as_ref().and_then(|client| client.exact.clone())),
         ];
         let fields = fields

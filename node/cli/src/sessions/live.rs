@@ -24,6 +24,7 @@ pub(super) struct Session {
     route: String,
     pub(super) client: String,
     endpoint: String,
+    source: String,
     sni: String,
     why: String,
     state: String,
@@ -103,6 +104,7 @@ impl Session {
             route: text(&spec["route"]),
             client: text(&spec["client"]),
             endpoint: text(&spec["endpoint"]),
+            source: text(&status["sourceAddress"]),
             sni: text(&spec["sni"]),
             why: text(&status["choice"]["reason"]),
             state: text(&status["state"]),
@@ -127,7 +129,7 @@ impl Session {
         if self.sees_replies { figure } else { "-".to_owned() }
     }
 
-    fn cells(&self) -> [String; 8] {
+    fn cells(&self) -> [String; 9] {
         [
             self.name.clone(),
             self.client.clone(),
@@ -137,18 +139,29 @@ impl Session {
             size::seconds(self.idle_seconds),
             size::bytes(self.bytes[0]),
             self.reply_cell(size::bytes(self.bytes[1])),
+            or_dash(&self.route),
         ]
     }
 
-    fn wide_cells(&self) -> [String; 15] {
-        let [name, client, endpoint, state, age, idle, from_client, from_endpoint] = self.cells();
+    fn wide_cells(&self) -> [String; 16] {
+        let [
+            name,
+            client,
+            endpoint,
+            state,
+            age,
+            idle,
+            from_client,
+            from_endpoint,
+            route,
+        ] = self.cells();
         [
             name,
             self.node.clone(),
             self.protocol.clone(),
             client,
             self.listener.clone(),
-            or_dash(&self.route),
+            route,
             endpoint,
             or_dash(&self.why),
             or_dash(&self.sni),
@@ -158,6 +171,7 @@ impl Session {
             from_client,
             from_endpoint,
             or_dash(&self.survives),
+            or_dash(&self.source),
         ]
     }
 
@@ -182,13 +196,15 @@ pub(super) fn table(sessions: &[Session], wide: bool) -> String {
     if wide {
         let head = [
             "NAME", "NODE", "PROTO", "CLIENT", "LISTENER", "ROUTE", "ENDPOINT", "WHY", "SNI", "STATE", "AGE", "IDLE",
-            "IN", "OUT", "SURVIVES",
+            "IN", "OUT", "SURVIVES", "SOURCE",
         ];
         let mut rows = vec![head.map(str::to_owned)];
         rows.extend(sessions.iter().map(Session::wide_cells));
         return columns::aligned(&rows, "");
     }
-    let head = ["NAME", "CLIENT", "ENDPOINT", "STATE", "AGE", "IDLE", "IN", "OUT"];
+    let head = [
+        "NAME", "CLIENT", "ENDPOINT", "STATE", "AGE", "IDLE", "IN", "OUT", "SERVICE",
+    ];
     let mut rows = vec![head.map(str::to_owned)];
     rows.extend(sessions.iter().map(Session::cells));
     columns::aligned(&rows, "")
@@ -229,19 +245,20 @@ pub(super) mod tests {
     #[test]
     fn unknown_reply_bytes_show_as_dash() {
         let direct = Session::of(&json!({"status": {"bytesFromClient": 7}}));
-        assert_eq!(direct.cells()[6..], ["7", "-"]);
+        assert_eq!(direct.cells()[6..8], ["7", "-"]);
         assert_eq!(direct.busy_cells(Some([1, 0]))[..4], ["1", "-", "7", "-"]);
-        assert_eq!(session("proxied", [7, 0]).cells()[6..], ["7", "0"]);
+        assert_eq!(session("proxied", [7, 0]).cells()[6..8], ["7", "0"]);
     }
 
     #[test]
-    fn default_table_fits_120_columns() {
+    fn default_table_has_the_service_after_120_columns_at_most() {
         let sessions = [session("12-5be8a1c05be8a1c0-t1f-1a2b-1a", [1536, 20_000_000])];
         let list = table(&sessions, false);
-        assert!(list.lines().all(|line| line.len() <= 120), "{list}");
+        assert!(list.lines().all(|line| line.rfind(' ') <= Some(120)), "{list}");
+        assert!(list.ends_with(" shop/db\n"), "{list}");
         assert!(list.contains("9m59s  1.5Ki  19Mi"), "{list}");
         let wide = table(&sessions, true);
-        for word in ["node-1", "shop/db", "front/postgres", "table"] {
+        for word in ["node-1", "front/postgres", "table"] {
             assert!(wide.contains(word) && (!list.contains(word)), "{word}\n{wide}");
         }
     }

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use guideway_model::Plan;
 use guideway_model::node::{BindAddress, Protocol};
 use guideway_model::plan::{Listener, ListenerService, Unmatched};
 use guideway_model::resource::ForwardingMode;
+use guideway_model::{Plan, State};
 use socket2::{Domain, Socket, Type};
 use tokio::net::TcpListener;
 
@@ -15,12 +15,14 @@ const BACKLOG: i32 = 128;
 
 /// The listeners of this node.
 pub(super) struct Ports<'a> {
+    pub(super) state: &'a State,
     pub(super) plan: &'a Plan,
     pub(super) data_address: Option<IpAddr>,
 }
 
 impl Ports<'_> {
-    /// Where validation requests for a name arrive: the addresses of the namespace's listeners for it, or else the node's own.
+    /// Where validation requests for a name arrive: the addresses of the namespace's listeners for it and the API's
+    /// address if that has the name, or else the node's own.
     pub(super) fn destinations(&self, namespace: &str, name: &str, port: u16) -> BTreeSet<SocketAddr> {
         let listeners = self
             .plan
@@ -28,10 +30,18 @@ impl Ports<'_> {
             .iter()
             .filter(|listener| serves(listener, namespace, name));
         let mut addresses: BTreeSet<BindAddress> = listeners.map(|listener| listener.socket.address).collect();
-        if addresses.is_empty() {
+        let of_api = self
+            .state
+            .api_certificates()
+            .filter(|(wanted, _)| wanted.namespace == namespace && wanted.hostname == name);
+        let of_api = Vec::from_iter(of_api.filter_map(|(_, address)| address));
+        if addresses.is_empty() && of_api.is_empty() {
             addresses.insert(BindAddress::NodeDefault);
         }
-        let addresses = addresses.into_iter().flat_map(|address| self.resolve(address));
+        let addresses = addresses
+            .into_iter()
+            .flat_map(|address| self.resolve(address))
+            .chain(of_api);
         addresses.map(|address| SocketAddr::new(address, port)).collect()
     }
 

@@ -118,7 +118,9 @@ impl ResponderTask {
             self.install();
         }
         let Some(plan) = self.data_path.plan() else { return };
+        let state = self.data_path.state();
         let ports = Ports {
+            state: &state,
             plan: &plan,
             data_address: self.data_address,
         };

@@ -24,7 +24,11 @@ pub(super) struct Tracker {
 impl Tracker {
     /// Starts from `state`, about which nothing is logged.
     pub(super) fn new(state: Arc<State>) -> Tracker {
-        let unavailable = unavailable_routes(&state);
+        let kinds = [Kind::TcpRoute, Kind::UdpRoute, Kind::TlsRoute].into_iter();
+        let routes = kinds
+            .flat_map(|kind| state.list(kind, None, None))
+            .map(|route| route.key());
+        let unavailable = routes.filter(|route| is_unavailable(&state, route)).collect();
         Tracker { state, unavailable }
     }
 
@@ -36,7 +40,14 @@ impl Tracker {
             lines.extend(bounded(endpoint_lines(&self.state, &state), "endpoint state changes"));
         }
         if !same_health || !state.has_pools_of(&self.state) {
-            let unavailable = unavailable_routes(&state);
+            // Any other route has the same pool as before, which had an endpoint up, and none that is down.
+            let candidates = (state.routes_with_other_pools(&self.state))
+                .chain(&self.unavailable)
+                .chain(down_endpoints(&state).into_keys());
+            let unavailable = candidates
+                .filter(|route| is_unavailable(&state, route))
+                .cloned()
+                .collect();
             let routes = route_lines(&self.unavailable, &unavailable, &state);
             lines.extend(bounded(routes, "route availability changes"));
             self.unavailable = unavailable;
@@ -130,14 +141,9 @@ fn route_lines(before: &BTreeSet<ObjectKey>, after: &BTreeSet<ObjectKey>, state:
     lost.chain(regained).collect()
 }
 
-/// Routes that have a pool, but no endpoint up in it.
-fn unavailable_routes(state: &State) -> BTreeSet<ObjectKey> {
-    [Kind::TcpRoute, Kind::UdpRoute, Kind::TlsRoute]
-        .into_iter()
-        .flat_map(|kind| state.list(kind, None, None))
-        .map(|route| route.key())
-        .filter(|route| state.pool_number(route).is_some() && matches!(state.endpoints_up(route), Some((0, _))))
-        .collect()
+/// Whether a route has a pool, but no endpoint up in it.
+fn is_unavailable(state: &State, route: &ObjectKey) -> bool {
+    state.pool_number(route).is_some() && matches!(state.endpoints_up(route), Some((0, _)))
 }
 
 fn checked_endpoints(state: &State, route: &ObjectKey) -> BTreeSet<SocketAddr> {

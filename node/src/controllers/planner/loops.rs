@@ -62,12 +62,15 @@ struct Hop<'a> {
 
 impl Loops {
     /// The loops of `plan`, as far as the node `own` knows the cluster's addresses. Asks the kernel which are local.
-    pub(super) fn find(plan: &Plan, state: &State, own: NodeId) -> Loops {
+    ///
+    /// `clear` is an earlier plan in which no loop [was possible](Loops::is_possible). Unless a port is new, its routes are skipped.
+    pub(super) fn find(plan: &Plan, clear: Option<&Plan>, state: &State, own: NodeId) -> Loops {
+        let clear = clear.filter(|clear| plan.unshared(Some(clear)).all(|listener| has_ports_of(clear, listener)));
         let mut reachability = Reachability::new(plan, state, own);
         let mut loops = Loops::default();
         let mut graph: BTreeMap<Vertex, Vec<Vertex>> = BTreeMap::new();
         let mut edges = Vec::new();
-        for hop in plan.listeners.iter().flat_map(|listener| hops(listener)) {
+        for hop in plan.unshared(clear).flat_map(hops) {
             for (endpoint, upstream) in endpoints(hop.route) {
                 if hop.range.is_none() && !reachability.has_port(hop.socket.protocol, endpoint.port()) {
                     continue;
@@ -169,6 +172,13 @@ impl Hop<'_> {
         };
         port.find(Some(name)).ok().map(|(_, route)| vertex(route))
     }
+}
+
+fn has_ports_of(plan: &Plan, listener: &Listener) -> bool {
+    let found = plan
+        .listeners
+        .binary_search_by_key(&listener.socket, |other| other.socket);
+    found.is_ok_and(|index| plan.listeners[index].ports() == listener.ports())
 }
 
 fn vertex(route: &Route) -> Vertex {

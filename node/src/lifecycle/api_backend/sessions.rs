@@ -9,7 +9,8 @@ use guideway_api::ports::{
     ClosedSessions, FoundEvents, FoundSessions, NodeSilent, SessionImpact, Sessions, TriedChange,
 };
 use guideway_model::session::{
-    LocalSessionId, Sampling, SessionDetail, SessionEventQuery, SessionFilter, SessionId, SessionQuery, WatchCursors,
+    LocalSessionId, Rates, Sampling, SessionDetail, SessionEventQuery, SessionFilter, SessionId, SessionQuery,
+    WatchCursors,
 };
 use guideway_model::{Incarnation, NodeId, Plan, State};
 
@@ -18,6 +19,29 @@ use crate::rpc::{RpcRequest, RpcResponse, timed_pages};
 
 /// Sessions per close request, to stay within the request size limit.
 const CLOSE_BATCH: usize = 8192;
+
+/// The time between the two samples that measure a session's throughput.
+const RATE_WINDOW: std::time::Duration = std::time::Duration::from_secs(2);
+
+impl ConsensusCluster {
+    async fn sample(&self, id: SessionId) -> Result<Option<SessionDetail>, NodeSilent> {
+        // A node that is down has no reachable sessions.
+        if !self.rpc.live_nodes().contains(&id.node) {
+            return Ok(None);
+        }
+        let request = RpcRequest::Session {
+            incarnation: id.incarnation,
+            id: id.local,
+            look: Sampling::Glance,
+        };
+        let response = self.rpc.call_peer(id.node, &request, |response| match response {
+            RpcResponse::Session(detail) => Some(detail),
+            _ => None,
+        });
+        let found = response.await.ok_or(NodeSilent { node: id.node })?;
+        Ok(found.map(|detail| *detail))
+    }
+}
 
 impl Sessions for ConsensusCluster {
     fn sessions(&self, query: SessionQuery) -> BoxFuture<'_, FoundSessions> {
@@ -86,21 +110,20 @@ impl Sessions for ConsensusCluster {
 
     fn session(&self, id: SessionId, look: Sampling) -> BoxFuture<'_, Result<Option<SessionDetail>, NodeSilent>> {
         async move {
-            // A node that is down has no reachable sessions.
-            if !self.rpc.live_nodes().contains(&id.node) {
+            let Some(before) = self.sample(id).await? else {
                 return Ok(None);
-            }
-            let request = RpcRequest::Session {
-                incarnation: id.incarnation,
-                id: id.local,
-                look,
             };
-            let response = self.rpc.call_peer(id.node, &request, |response| match response {
-                RpcResponse::Session(detail) => Some(detail),
-                _ => None,
-            });
-            let found = response.await.ok_or(NodeSilent { node: id.node })?;
-            Ok(found.map(|detail| *detail))
+            if look == Sampling::Glance {
+                return Ok(Some(before));
+            }
+            tokio::time::sleep(RATE_WINDOW).await;
+            Ok(Some(match self.sample(id).await? {
+                Some(after) => SessionDetail {
+                    rates: Rates::between(&before.row, &after.row),
+                    ..after
+                },
+                None => before,
+            }))
         }
         .boxed()
     }

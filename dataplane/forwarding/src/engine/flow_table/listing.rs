@@ -58,6 +58,8 @@ pub(in crate::engine) fn row(
         client: flow.mapping.client.source(),
         peer: None,
         endpoint,
+        port: flow.mapping.client.destination().port(),
+        source: source(flow).filter(|_| endpoint.is_some()),
         why: WHYS
             .get(flow.mapping.why_index())
             .copied()

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use guideway_resources::quantity::quantity;
 
-use super::{AddressMatch, Bound, Field, Named, Test, canonical};
+use super::{AddressMatch, Bound, Field, Named, Test};
 use crate::node::Protocol;
 use crate::plan::Why;
 use crate::session::{SessionQueryError, SessionState};
@@ -14,7 +14,7 @@ const MAX_TERMS: usize = 32;
 
 /// The error message for an unknown field.
 const FIELDS: &str = "must be one of node, listener, gateway, route, namespace, endpoint, client, protocol, state, sni, \
-                      why, age, idle, bytes";
+                      why, age, idle, bytes, port, source, address, survives";
 
 pub(super) fn tests(selector: &str) -> Result<Vec<Test>, SessionQueryError> {
     let mut tests = Vec::new();
@@ -78,8 +78,8 @@ fn test(term: &str) -> Result<Test, SessionQueryError> {
         .find_map(|prefix| name.strip_prefix(prefix));
     field(short.unwrap_or(name), operator, value)
         .map(|field| Test {
+            negated: (operator == Operator::Unequal) != (matches!(field, Field::Survives { .. }) && value == "false"),
             field,
-            negated: operator == Operator::Unequal,
         })
         .map_err(|rule| invalid(name, value, rule))
 }
@@ -93,7 +93,7 @@ fn field(name: &str, operator: Operator, value: &str) -> Result<Field, &'static 
         "idle" => Ok(Field::Idle(bound(operator, span(value)?))),
         "bytes" => Ok(Field::Bytes(bound(operator, quantity(value)?))),
         "node" | "listener" | "gateway" | "route" | "namespace" | "endpoint" | "client" | "protocol" | "state"
-        | "sni" | "why"
+        | "sni" | "why" | "port" | "source" | "address" | "survives"
             if measured =>
         {
             Err("must be compared with = or !=")
@@ -105,6 +105,11 @@ fn field(name: &str, operator: Operator, value: &str) -> Result<Field, &'static 
         "namespace" => Ok(Field::Namespace(text(value)?)),
         "endpoint" => Ok(Field::Endpoint(place(value)?)),
         "client" => Ok(Field::Client(place(value)?)),
+        "source" => Ok(Field::Source(place(value)?)),
+        "address" => Ok(Field::Address(place(value)?)),
+        "port" => value.parse().map(Field::Port).map_err(|_| "must be a port number"),
+        "survives" if matches!(value, "true" | "false") => Ok(Field::Survives { has_peer: true }),
+        "survives" => Err("must be true or false"),
         "protocol" => match value.to_ascii_uppercase().as_str() {
             "TCP" => Ok(Field::Protocol(Protocol::Tcp)),
             "UDP" => Ok(Field::Protocol(Protocol::Udp)),
@@ -172,13 +177,10 @@ fn named(value: &str) -> Result<Named, &'static str> {
 }
 
 fn place(value: &str) -> Result<AddressMatch, &'static str> {
-    if let Ok(address) = value.parse() {
-        return Ok(AddressMatch::Socket(canonical(address)));
-    }
-    value.parse().map(AddressMatch::Network).map_err(|_| {
-        "must be an address such as 10.0.0.7, an address and port such as 10.0.0.7:5432 or [2001:db8::7]:5432, or a CIDR such \
-         as 10.0.0.0/8"
-    })
+    AddressMatch::parse(value).ok_or(
+        "must be an address such as 10.0.0.7, an address and port such as 10.0.0.7:5432 or [2001:db8::7]:5432, a port such as :5432, \
+         or a CIDR such as 10.0.0.0/8",
+    )
 }
 
 fn span(value: &str) -> Result<Duration, &'static str> {

@@ -38,6 +38,8 @@ fn row(index: u32) -> SessionRow {
         packets: [0, 0],
         handover: None,
         is_answered: false,
+        port: 5432,
+        source: None,
     }
 }
 

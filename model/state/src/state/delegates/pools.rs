@@ -33,6 +33,14 @@ impl State {
         self.pools.records().ptr_eq(other.pools.records())
     }
 
+    /// The routes whose pool differs from that in `other`, or exists in only one. It skips what the states share.
+    pub fn routes_with_other_pools<'a>(&'a self, other: &'a State) -> impl Iterator<Item = &'a ObjectKey> {
+        use imbl::ordmap::DiffItem;
+        (other.pools.records().diff(self.pools.records())).map(|difference| match difference {
+            DiffItem::Add(route, _) | DiffItem::Remove(route, _) | DiffItem::Update { new: (route, _), .. } => route,
+        })
+    }
+
     /// The DOWN endpoints whose TCP sessions must be closed, each with the route's `namespace/name`.
     pub fn closing_endpoints(&self) -> BTreeSet<(String, SocketAddr)> {
         self.pools.closing_endpoints()

@@ -56,7 +56,7 @@ fn add(state: &mut State, name: &str, (protocol, port): (&str, u16), endpoints: 
 /// Each route with each of its endpoints that is down in the plan that is served.
 fn broken(state: &State) -> Vec<String> {
     let plan = Arc::new(plan::compile(state, None));
-    let served = Loops::find(&plan, state, OWN).break_in(plan);
+    let served = Loops::find(&plan, None, state, OWN).break_in(plan);
     let mut broken = Vec::new();
     for route in served.listeners.iter().flat_map(|listener| listener.service.routes()) {
         for entry in &route.pool.entries {
@@ -167,4 +167,19 @@ fn unbound_listeners_form_no_loop() {
     };
     fixture::apply(&mut state, UnixMillis(NOW.0 + 1), report);
     assert_eq!(broken(&state), [""; 0]);
+}
+
+#[test]
+fn new_listener_closes_a_loop_of_unchanged_routes() {
+    let mut state = cluster();
+    add(&mut state, "b", ("TCP", 54), &["203.0.113.9:1"], &json!({}));
+    let mut plans = vec![plan::compile(&state, None)];
+    for (name, port, endpoint) in [("a", 53, "127.0.0.1:52"), ("c", 52, "127.0.0.1:53")] {
+        add(&mut state, name, ("TCP", port), &[endpoint], &json!({}));
+        let plan = plan::compile(&state, plans.last());
+        let loops = Loops::find(&plan, plans.last(), &state, OWN);
+        assert_eq!(loops, Loops::find(&plan, None, &state, OWN));
+        assert_eq!(loops.findings().len(), if name == "c" { 2 } else { 0 });
+        plans.push(plan);
+    }
 }

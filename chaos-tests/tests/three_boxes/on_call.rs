@@ -1,0 +1,116 @@
+//! On the install guide's cluster, an operator gets from a line in the database's log to its client, and watches it through a power cut.
+//! The browser trusts the cluster's CA as the guide says, and makes no exceptions.
+//!
+//! Needs Chromium, and the tools: certutil.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use guideway_chaos_tests::boxes::Boxes;
+use guideway_chaos_tests::postgres::Postgres;
+use guideway_chaos_tests::process::Process;
+use guideway_chaos_tests::{page, repository, wait};
+use rustix::process::Signal;
+
+use super::{PORT, RUN, follow_install_guide, run_on};
+
+/// The address and port of the last client that the database has logged.
+fn last_logged(postgres: &Postgres) -> Option<String> {
+    let log = postgres.log();
+    let mut clients = log
+        .iter()
+        .filter_map(|line| line.split_once("connection received: host=192.0.2.100 port="));
+    clients
+        .next_back()
+        .map(|(_, port)| format!("192.0.2.100:{}", port.trim()))
+}
+
+/// Gives the client's machine a home directory whose browser trusts the cluster's CA.
+fn trust_authority(boxes: &Boxes) -> String {
+    let home = boxes.folder(4).display().to_string();
+    let blocks = page::blocks(Path::new("docs/start/install.md"));
+    let block = blocks
+        .iter()
+        .find(|block| block.text.contains("certutil"))
+        .expect("the guide has the step");
+    let copy = format!("cd {home}; cp {}/data/identity/ca.crt .", boxes.folder(1).display());
+    boxes
+        .run(4, &format!("{copy}\n{}", block.text), &[("HOME", &home)])
+        .expect("the CA is trusted");
+    home
+}
+
+/// Waits until the browser's script asks for a step.
+fn wait_asked(browser: &mut Process, step: &str) {
+    while !browser.output().iter().any(|line| line.contains(step)) {
+        assert!(browser.exited().is_none(), "{}", browser.output().join("\n"));
+        let printed = browser.output().len();
+        wait::until(step, || {
+            (browser.output().len() > printed || browser.exited().is_some())
+                .then_some(())
+                .ok_or_else(|| browser.tail())
+        });
+    }
+}
+
+#[test]
+fn a_browser_follows_a_client_from_the_servers_log_through_a_power_cut() {
+    let boxes = Boxes::make(4);
+    let postgres = Postgres::start_inside(boxes.inside(4), Boxes::address(4), PORT);
+    let (mut running, owner) = follow_install_guide(&boxes);
+    let floating = SocketAddr::new(Boxes::address(100).into(), PORT);
+    wait::until("the database logs its clients", || {
+        postgres.psql(floating, "alter system set log_connections = on")
+    });
+    postgres
+        .psql(postgres.address(), "select pg_reload_conf()")
+        .expect("a reload");
+    let mut client = postgres.psql_session(floating);
+    client.send(&format!("select '{}' \\watch 0.5", "x".repeat(84)));
+    let logged = wait::until("a line in the log", || {
+        last_logged(&postgres).ok_or_else(|| postgres.log().join("\n"))
+    });
+
+    let found = |flags: &str| run_on(&boxes, 1, &format!("guideway sessions list {flags}"), "");
+    let port = logged.trim_start_matches("192.0.2.100");
+    for flags in [
+        format!("--source {logged}"),
+        format!("--source {port} --port {PORT} --survives yes"),
+    ] {
+        wait::until(&flags, || {
+            let table = found(&flags)?;
+            (table.contains(" 192.0.2.4:") && table.ends_with(" default/postgres\n"))
+                .then_some(())
+                .ok_or(table)
+        });
+    }
+    for flags in ["--survives no", "--port 1", "--source :1"] {
+        assert_eq!(found(flags).expect("a list"), "No sessions found.\n");
+    }
+
+    let token = run_on(&boxes, 1, "guideway token create jane --role maintainer", "").expect("a token");
+    let variables = [
+        "no_proxy=*".to_owned(),
+        format!("HOME={}", trust_authority(&boxes)),
+        "GUIDEWAY_DASHBOARD=https://192.0.2.100:7443/ui/".to_owned(),
+        format!("GUIDEWAY_TOKEN={}", token.trim()),
+        format!("GUIDEWAY_LOGGED={logged}"),
+        format!("GUIDEWAY_OWNER=box-{owner}"),
+    ];
+    let script = repository::root().join("scripts/ui.sh").display().to_string();
+    let command = [script, "--e2e".to_owned(), "on-call".to_owned()];
+    let mut browser = Process::start("env", variables.into_iter().chain(boxes.inside(4)).chain(command));
+
+    wait_asked(&mut browser, "cut the power");
+    boxes.on_switch(&format!("ip link set port{owner} down"));
+    running.remove(usize::from(owner) - 1).end(Signal::KILL);
+    wait_asked(&mut browser, "restore the power");
+    boxes.on_switch(&format!("ip link set port{owner} up"));
+    running.push(boxes.start(owner, RUN));
+    wait_asked(&mut browser, "1 passed");
+
+    let closed =
+        format!("guideway get closedsessions -A --field-selector status.sourceAddress={logged},spec.port={PORT}");
+    let closed = run_on(&boxes, 1, &closed, "").expect("a list");
+    assert!(closed.contains(" killed"), "{closed}");
+}
