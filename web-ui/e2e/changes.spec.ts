@@ -175,11 +175,11 @@ test("the health check and standby forms set up a failover", async ({ page }) =>
 test("a deletion shows its losses, and its countdown survives a reload", async ({ page }) => {
   const { fetch } = await service("deleted");
   await enter(page, "deleted", "services/deleted/app");
-  await button(page, "Delete TCPRoute app").click();
+  await button(page, "Delete service app").click();
   await expect(page.getByTestId("blast")).toContainText("this change stops traffic");
   await page.getByLabel("Automatic rollback").selectOption("10m");
   await submit(page, "Delete");
-  await expect(banners(page)).toContainText("TCPRoute app deleted, and this stops traffic.");
+  await expect(banners(page)).toContainText("Service app deleted, and this stops traffic.");
   await expect(page.getByRole("timer")).toContainText("rolls it back in");
   await expect.poll(fetch).toBe("");
   await inspect(page, "countdown");

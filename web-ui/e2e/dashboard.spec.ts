@@ -4,7 +4,7 @@ import { execFileSync } from "node:child_process";
 import { type Page, expect, test } from "@playwright/test";
 import { parse, stringify } from "yaml";
 import { violations, violationsInBothThemes } from "./accessibility";
-import { type Demo, fromDist, signIn, startDemo } from "./demo";
+import { type Demo, binary, fromDist, signIn, startDemo } from "./demo";
 import { sidewaysScrolling } from "./layout";
 import { faint } from "./readable";
 import { freePort } from "./tcp";
@@ -55,11 +55,11 @@ function isRunning(pid: number): boolean {
 
 /** Commands of the page that only read. */
 async function reading(): Promise<string[]> {
-  const button = page.getByRole("button", { name: "kubectl", exact: true });
+  const button = page.getByRole("button", { name: "Command", exact: true });
   await button.click();
   const text = await page.locator("main code").first().innerText();
   await button.click();
-  return text.split("\n").filter((line) => line.startsWith("kubectl get"));
+  return text.split("\n").filter((line) => /^(kubectl get|guideway (get|stat|history|address list|sessions list))/.test(line));
 }
 
 /** What reaches over the edge of the window, and is in nothing that scrolls by itself. */
@@ -134,7 +134,7 @@ test("a floating address is listed with its pool and user", async () => {
 test("each page is drawn, in light and dark, and on a phone", async () => {
   test.setTimeout(300_000);
   const pages = [
-    ["overview", "", /NodeLive|TablesActive/],
+    ["overview", "", /NodeLive|Balancing changed/],
     ["cluster", "cluster", /^leader$/],
     ["services", "services", /shop\/web/],
     ["service", "services/shop/web", /web-canary/],
@@ -177,8 +177,8 @@ test("each page is drawn, in light and dark, and on a phone", async () => {
     }
   }
   expect(pages.map(([, place]) => `#/${place}`)).toEqual(expect.arrayContaining(linked));
-  // Fails with what kubectl says.
-  for (const command of commands) execFileSync("sh", ["-c", command], { env: { ...process.env, KUBECONFIG: demo.kubeconfig }, stdio: "pipe" });
+  // Fails with what the command says.
+  for (const command of commands) execFileSync("sh", ["-c", `guideway() { "$BINARY" "$@"; }; ${command}`], { env: { ...process.env, BINARY: binary, KUBECONFIG: demo.kubeconfig }, stdio: "pipe" });
   expect(commands.length).toBeGreaterThan(pages.length - 2);
   expect(unreadable, "contrast of WCAG AA").toEqual([]);
   await open("");
@@ -384,8 +384,8 @@ test("the audit log says who did what, and can be filtered", async () => {
   await expect(rows.filter({ hasText: "viewer" }).first()).toContainText("refused");
   await page.getByRole("searchbox", { name: "User" }).fill("nobody-else");
   await expect(page.getByText("No matching records")).toBeVisible();
-  await page.getByRole("button", { name: "kubectl" }).click();
-  await expect(page.locator("main code").first()).toHaveText("kubectl get auditrecords -o wide --field-selector 'since=1h,user=nobody-else,verb=delete'");
+  await page.getByRole("button", { name: "Command", exact: true }).click();
+  await expect(page.locator("main code").first()).toHaveText("guideway get auditrecords -o wide --field-selector 'since=1h,user=nobody-else,verb=delete'");
   await shot("audit-filtered");
 });
 
@@ -493,7 +493,7 @@ test("the node that serves the page is killed, and the page goes on at another",
   expect(serving).toBeDefined();
   process.kill(serving?.pid ?? 0, "SIGKILL");
   await expect.poll(() => new URL(page.url()).host, { timeout: 40_000 }).not.toBe(before);
-  await expect(page.getByText(`${serving?.name} is unreachable. The dashboard failed over`)).toBeVisible();
+  await expect(page.getByText(`${serving?.name} is unreachable, so the dashboard moved`)).toBeVisible();
   await expect(page.getByRole("heading", { name: "Sessions", exact: true })).toBeVisible();
   await expect(page.getByRole("searchbox", { name: "Search sessions" })).toHaveValue("127.20.2");
   await expect(namespace).toHaveValue("shop");

@@ -35,6 +35,10 @@ export interface Idp {
   down: boolean;
   /** Whether it knows no account any more. */
   hasDisabledAccounts: boolean;
+  /** An HTTP status and an error code with which it answers every request for tokens. */
+  refusal: [number, string] | null;
+  /** How many requests got that answer. */
+  refusals: number;
   /** How many refresh tokens it has redeemed. */
   refreshes: number;
   /** How many refresh tokens it has revoked on request. */
@@ -57,6 +61,8 @@ export async function startIdp(directory: string, redirectUris: string[]): Promi
     idTokenLifetime: 3600,
     down: false,
     hasDisabledAccounts: false,
+    refusal: null,
+    refusals: 0,
     refreshes: 0,
     revocations: 0,
     rotateKey() {
@@ -77,6 +83,10 @@ export async function startIdp(directory: string, redirectUris: string[]): Promi
   let provider = create();
   server.on("request", (request: IncomingMessage, response: ServerResponse) => {
     if (idp.down) request.socket.destroy();
+    else if (idp.refusal && request.url === "/token") {
+      idp.refusals += 1;
+      response.writeHead(idp.refusal[0], { "Content-Type": "application/json" }).end(JSON.stringify({ error: idp.refusal[1] }));
+    }
     // Two broken issuers.
     else if (request.url?.startsWith("/moved/")) response.writeHead(302, { Location: `${idp.issuer}/.well-known/openid-configuration` }).end();
     else if (request.url?.startsWith("/huge/")) response.end(Buffer.alloc(2 << 20, " "));

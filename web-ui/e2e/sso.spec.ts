@@ -34,7 +34,7 @@ test.beforeAll(async () => {
 });
 
 test.beforeEach(async ({ page }) => {
-  Object.assign(idp, { down: false, hasDisabledAccounts: false, idTokenLifetime: 3600 });
+  Object.assign(idp, { down: false, hasDisabledAccounts: false, refusal: null, refusals: 0, idTokenLifetime: 3600 });
   configure();
   await fromDist(page);
 });
@@ -262,6 +262,43 @@ test("a session is checked with the provider, and ends when its user is disabled
   await expect(page.getByRole("alert")).toContainText("Your sign-in has expired");
 });
 
+test("a session ends on Dex's refusals", async ({ page, request }) => {
+  configure({ scopes: [...SCOPES, "offline_access"] });
+  idp.idTokenLifetime = 4;
+  for (const code of [400, 500]) {
+    idp.refusal = null;
+    await signInAsJane(page);
+    const cookie = await cookieOf(page);
+    idp.refusal = [code, "invalid_request"];
+    await expect.poll(() => status(request, cookie), { timeout: 60_000 }).toBe(401);
+  }
+});
+
+test("a session outlasts a fault of the provider, but for at most an hour", async ({ page, request }) => {
+  configure({ scopes: [...SCOPES, "offline_access"] });
+  idp.idTokenLifetime = 4;
+  await signInAsJane(page);
+  const [cookie, [session = ""]] = [await cookieOf(page), sessions()];
+  idp.refusal = [503, "temporarily_unavailable"];
+  await expect.poll(async () => [await status(request, cookie), idp.refusals > 0], { timeout: 60_000 }).toEqual([200, true]);
+  const annotation = "guideway.dev/oidc-confirm-by";
+  const { metadata } = JSON.parse(demo.kubectl(["get", session, "-o", "json"])) as { metadata: { annotations: Record<string, string> } };
+  const now = Math.ceil(Date.now() / 1000);
+  expect(Number(metadata.annotations[annotation])).toBeLessThanOrEqual(now + 3600);
+  expect(await status(request, cookie)).toBe(200);
+  demo.kubectl(["annotate", "--overwrite", session, `${annotation}=${now - 2}`]);
+  await expect.poll(() => status(request, cookie)).toBe(401);
+});
+
+test("authorization parameters are added, and an empty one is left out", async ({ page }) => {
+  configure({ scopes: [...SCOPES, "offline_access"], authorizationParameters: { access_type: "offline", prompt: "" } });
+  const authorization = page.waitForRequest(`${idp.issuer}/auth?*`);
+  await signInAsJane(page);
+  const { searchParams } = new URL((await authorization).url());
+  expect([searchParams.get("access_type"), searchParams.get("prompt")]).toEqual(["offline", null]);
+  expect(() => configure({ authorizationParameters: { redirect_uri: "https://example.com" } })).toThrow(/spec.authorizationParameters/);
+});
+
 test("a user has at most 16 sessions, and an administrator can revoke one", async ({ page }) => {
   await signInAsJane(page);
   const [oldest = ""] = sessions();
@@ -344,7 +381,7 @@ test("while the provider is down, sessions survive failover and other credential
   expect(await text(createConnection(port, serving.address)), "traffic flows").toBe("hello");
 
   process.kill(serving.pid, "SIGKILL");
-  await expect(page.getByText(`${serving.name} is unreachable. The dashboard failed over`)).toBeVisible();
+  await expect(page.getByText(`${serving.name} is unreachable, so the dashboard moved`)).toBeVisible();
   await expect(page.getByText(JANE, { exact: true }).first()).toBeVisible();
   const survivor = new URL(page.url()).origin;
   expect(survivor).not.toBe(api);

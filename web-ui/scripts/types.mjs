@@ -8,7 +8,8 @@ import openapiTS, { astToString } from "openapi-typescript";
 
 const target = env.CARGO_TARGET_DIR ?? fileURLToPath(new URL("../../target", import.meta.url));
 const binary = env.GUIDEWAY ?? `${target}/debug/guideway`;
-const documents = JSON.parse(execFileSync(binary, ["openapi-reference"], { maxBuffer: 64 << 20 }));
+// A field with a default is never missing from a response.
+const documents = JSON.parse(execFileSync(binary, ["openapi-reference"], { maxBuffer: 64 << 20, encoding: "utf8" }).replaceAll('"x-default":', '"default":'));
 
 const schemas = {};
 for (const document of Object.values(documents)) Object.assign(schemas, document.components.schemas);

@@ -50,7 +50,7 @@ function Shell({ user }: { user: string }) {
   }, [mayNotList]);
   useEffect(() => {
     const from = cameFrom();
-    if (from) say(`${from} is unreachable. The dashboard failed over to ${location.host}.`, "info", 15_000);
+    if (from) say(`${from} is unreachable, so the dashboard moved to ${location.host}.`, "info", 15_000);
   }, []);
   useEffect(() => {
     document.title = `${title ?? "Not found"} · Guideway`;
@@ -162,14 +162,14 @@ function LinkBanner() {
     <div className="banner" role="alert">
       <Icon name="warn" />
       <span>
-        <strong>{own?.name ?? location.host} has been unreachable</strong> since {moment(now.since)}. The data shown is stale. Traffic through
-        the other nodes continues.{" "}
+        <strong>This page lost its node, {own?.name ?? location.host},</strong> at {moment(now.since)}, so its data is stale. That alone does not stop your
+        services.{" "}
         {stays ? (
           <>
-            Failing over would lose your draft in <a href="#/apply">Apply YAML</a>. Copy it, then continue at:
+            Moving to another node would lose your draft in <a href="#/apply">Apply YAML</a>. Copy it, then continue at:
           </>
         ) : now.tried ? (
-          "Automatic failover to another node failed. Continue at:"
+          "The browser reaches no other node, or does not trust the cluster’s CA. Continue at:"
         ) : (
           "Looking for another node…"
         )}

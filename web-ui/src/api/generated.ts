@@ -3386,6 +3386,8 @@ export interface components {
              * @description An address of this pool on which the nodes also serve the API and the dashboard, at the port of their `api.listen`.
              */
             apiAddress?: string;
+            /** @description A certificate of your own for the API and the dashboard. Clients that ask for another name get the cluster's. */
+            apiCertificate?: components["schemas"]["dev.guideway.v1alpha1.ApiCertificate"];
             /** @description Proxy or Auto: the mode of routes on these addresses whose BackendTrafficPolicy sets none. Default Proxy. */
             defaultForwardingMode?: components["schemas"]["dev.guideway.v1alpha1.ForwardingMode"];
             /** @description For BGP: withdraw an address while none of its routes has a healthy endpoint, so that another site takes over. */
@@ -3429,6 +3431,15 @@ export interface components {
          * @enum {string}
          */
         "dev.guideway.v1alpha1.AddressSharing": "AllNamespaces" | "SameNamespace";
+        /** @description The certificate that the API presents for one DNS name. */
+        "dev.guideway.v1alpha1.ApiCertificate": {
+            /** @description The DNS name, which should resolve to `apiAddress`. */
+            hostname: string;
+            /** @description Namespace of the Secret. */
+            namespace: string;
+            /** @description Name of a Secret of the type `kubernetes.io/tls`, which an ACMECertificate may write. */
+            secretName: string;
+        };
         /** @description Which nodes should own the addresses of a pool. */
         "dev.guideway.v1alpha1.AddressPlacement": {
             /** @description Put the addresses of one Gateway or Service on different nodes, and give each node about the same number. */
@@ -3725,7 +3736,7 @@ export interface components {
          * @description Where connections to a mirrored Service go.
          * @enum {string}
          */
-        "dev.guideway.v1alpha1.KubernetesEndpoints": "Pod" | "NodePort";
+        "dev.guideway.v1alpha1.KubernetesEndpoints": "Pod" | "NodePort" | "DirectReturn";
         /** @description `status` of a KubernetesSource. */
         "dev.guideway.v1alpha1.KubernetesSourceStatus": {
             /** @description `Connected`, `CRDsInstalled`, `Authorized`, `Synced` and `ObjectsAccepted`; with `spec.disconnect` also `StatusCleared`. */
@@ -3972,6 +3983,15 @@ export interface components {
             clientSecretRef?: components["schemas"]["dev.guideway.v1alpha1.ClientSecretRef"];
             /** @description The public client that `guideway login` uses. Default: `clientID`, if that has no secret. */
             cliClientID?: string;
+            /** @description The secret of `cliClientID`, for a provider that demands one of a desktop client. Anyone who reaches the API can read it. */
+            cliClientSecret?: string;
+            /**
+             * @description More parameters of the authorization request, such as `access_type: offline`. `prompt: ""` removes the `prompt=consent` that the
+             *     scope `offline_access` adds.
+             */
+            authorizationParameters?: {
+                [key: string]: string;
+            };
             /** @description Audiences that a bearer token may have, besides the two client IDs. */
             audiences?: string[];
             /** @description Scopes to request besides `openid`. Default: `email` and `profile`. */
@@ -4497,6 +4517,11 @@ export interface components {
                     /** @description Name of the listener. */
                     name?: string;
                 };
+                /**
+                 * Format: int64
+                 * @description The port that the client dialled.
+                 */
+                port?: number;
                 /** @description address:port of the client. With PROXY protocol, the source address in the header. */
                 client?: string;
                 /** @description namespace/name of the route; absent until a route has matched. */
@@ -4597,7 +4622,7 @@ export interface components {
                 };
                 /** @description Why the session was closed. Only in the DELETED event of a watch. */
                 closeReason?: string;
-                /** @description Current throughput, measured between two samples. Omitted in lists and watches. */
+                /** @description Throughput during the two seconds for which a get waits. Omitted in lists and watches, and with `?rates=false`. */
                 rates?: {
                     /**
                      * Format: int64
@@ -4627,7 +4652,7 @@ export interface components {
                 };
                 /** @description Destination address that the client connected to. Omitted in lists and watches. */
                 dialledAddress?: string;
-                /** @description Source address of the node's connection to the endpoint. Omitted in lists and watches. */
+                /** @description address:port that the endpoint sees as its client; absent with DirectReturn, where it sees the client. */
                 sourceAddress?: string;
                 /** @description Identity in the client's certificate. Omitted in lists and watches. */
                 clientCertificate?: {
@@ -5418,6 +5443,13 @@ export interface components {
                 };
                 /** @description namespace/name of the route; absent if none matched. */
                 route?: string;
+                /** @description The name of the Session that it was; absent if it was refused at once. */
+                session?: string;
+                /**
+                 * Format: int64
+                 * @description The port that the client dialled.
+                 */
+                port?: number;
                 /** @description address:port of the client. */
                 client?: string;
                 /** @description address:port of the last endpoint that was tried; absent if there was none. */
@@ -5445,6 +5477,8 @@ export interface components {
                 connectFailed?: boolean;
                 /** @description The endpoints that did not accept it, and the one at which it ended with an error. */
                 failedEndpoints?: string[];
+                /** @description address:port that the endpoint saw as its client; absent with DirectReturn, where it saw the client. */
+                sourceAddress?: string;
                 /**
                  * Format: int64
                  * @description Connection attempts.

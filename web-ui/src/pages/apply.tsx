@@ -88,7 +88,7 @@ export function ApplyPage() {
   // An object that was opened is replaced: what is missing from the text is taken out.
   const replaces = opened !== undefined && parts.some((part) => part.key === opened.key);
   const write = replaces ? "kubectl replace" : "guideway apply --force-conflicts";
-  const command = `kubectl apply --server-side --dry-run=server -n ${word(namespace)} -f FILE\n${write} -n ${word(namespace)} -f FILE`;
+  const command = `guideway apply --dry-run -n ${word(namespace)} -f FILE\n${write} -n ${word(namespace)} -f FILE`;
   const ready = settled === text && tried.isSuccess && changes.length > 0;
   return (
     <>

@@ -61,7 +61,7 @@ export function AuditPage() {
       <PageHead
         title="Audit log"
         lead="Every write, session close, drain, sign-in and denied request, from all nodes. Reads are not logged."
-        command={`kubectl get auditrecords -o wide --field-selector ${quoted(selector)}`}
+        command={`guideway get auditrecords -o wide --field-selector ${quoted(selector)}`}
       >
         <Segments label="Time range" options={SPANS} value={filter.since as (typeof SPANS)[number]["value"]} onChange={(since) => replaceQuery({ since })} />
       </PageHead>

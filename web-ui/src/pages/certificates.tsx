@@ -21,7 +21,7 @@ export function CertificatesPage() {
   const rows = (data?.items ?? []).map((certificate) => ({ certificate, ...validity(certificate, dataUpdatedAt) })).sort((one, other) => one.left - other.left || 0);
   return (
     <>
-      <PageHead title="Certificates" lead="The leaf certificates of TLS Secrets, soonest expiry first. To renew one, update its Secret." command={`kubectl get certificates.guideway.dev ${scope(namespace)}`} />
+      <PageHead title="Certificates" lead="The leaf certificates of TLS Secrets, soonest expiry first. To renew one, update its Secret." command={`guideway get certificates.guideway.dev ${scope(namespace)}`} />
       <Fault error={error} what="Failed to load certificates." />
       <Warnings texts={data?.warnings ?? []} />
       {isPending && <Loading what="certificates" />}

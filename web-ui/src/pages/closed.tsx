@@ -39,7 +39,7 @@ export function ClosedPage() {
       <PageHead
         title="Closed sessions"
         lead="Newest first. Each node keeps a limited number in memory, so a counter can be higher than its list."
-        command={`kubectl get closedsessions ${scope(namespace)} -o wide${fieldSelector ? ` --field-selector ${quoted(fieldSelector)}` : ""}`}
+        command={`guideway get closedsessions ${scope(namespace)} -o wide${fieldSelector ? ` --field-selector ${quoted(fieldSelector)}` : ""}`}
       >
         <Segments label="Show" options={CLASSES} value={filter.show ?? ""} onChange={(show) => replaceQuery({ show })} />
         <button type="button" className="button" onClick={() => setPaused(!paused)}>
@@ -57,7 +57,7 @@ export function ClosedPage() {
             <Empty title={fieldSelector ? "No matching sessions" : "No closed sessions"} />
           ) : (
             <Listing key={fieldSelector} items={data.body.items} what="closed sessions">
-              {(shown) => <Table sessions={shown} />}
+              {(shown) => <ClosedTable sessions={shown} />}
             </Listing>
           )}
           {data.body.metadata?.continue && (
@@ -101,7 +101,7 @@ function Filters({ filter }: { filter: ClosedFilter }) {
   );
 }
 
-function Table({ sessions }: { sessions: ClosedSession[] }) {
+export function ClosedTable({ sessions }: { sessions: ClosedSession[] }) {
   const labelOf = useListenerLabels();
   return (
     <div className="table-box">
@@ -141,7 +141,8 @@ function Row({ session: { spec, status }, labelOf }: { session: ClosedSession; l
         {errno !== undefined && <div className="small quiet">connect: {ERRNO[errno] ?? `errno ${errno}`}</div>}
       </td>
       <td className="mono" data-label="Client">
-        {spec?.client}
+        <span>{spec?.client}</span>
+        {status?.sourceAddress && <div className="small quiet">as {status.sourceAddress}</div>}
       </td>
       <td data-label="Route">
         {spec?.route ?? `none, at ${labelOf(`${spec?.listener?.namespace}/${spec?.listener?.gateway}/${spec?.listener?.name}`)}`} <span className="small quiet">{spec?.protocol}</span>

@@ -17,7 +17,7 @@ import { announcedBy, ownAddress } from "../state/node-addresses";
 import { answers } from "../state/node-health";
 import { useObjects } from "../state/objects";
 import { useMay } from "../state/rights";
-import { onObject, yamlString } from "../state/shell";
+import { word } from "../state/shell";
 import { useTotals } from "../state/stats";
 
 export const drainOfNode = (drains: Drain[], name: string | undefined): Drain | undefined =>
@@ -32,7 +32,7 @@ export function ClusterPage() {
   const all = nodes.data?.items ?? [];
   return (
     <>
-      <PageHead title="Cluster" command={"kubectl get nodes.guideway.dev -o wide\nkubectl get floatingaddresses"} />
+      <PageHead title="Cluster" command={"guideway status\nguideway address list"} />
       <Fault error={nodes.error} what="Failed to list nodes." />
       <Problems kinds={["Cluster", "Node"]} />
       {nodes.data && (
@@ -163,12 +163,12 @@ function NodeActions({ name, drain, sessions }: { name: string; drain: Drain | u
         <ActionDialog
           title={`Drain ${name}`}
           verb="Drain the node"
-          dryKey={["drain-node", name, options.yaml]}
+          dryKey={["drain-node", name, options.flags]}
           dry={(signal) => ask(collection(resources.drain), { method: "POST", body: nodeDrain(name, options.spec), query: { dryRun: "All" }, signal })}
           act={() => ask(collection(resources.drain), { method: "POST", body: nodeDrain(name, options.spec) })}
           done={`${name} is being drained`}
-          quiet={`${options.yaml ? `Of ${counted(sessions, "session")} on this node, proxied connections are closed as chosen` : `No session moves or is closed. ${counted(sessions, "session")} on this node can finish normally`}; leadership is transferred, and /readyz fails.`}
-          command={`kubectl apply -f - <<'EOF'\napiVersion: guideway.dev/v1alpha1\nkind: Drain\nmetadata: {name: ${yamlString(name)}}\nspec:\n  target: {node: {name: ${yamlString(name)}}}${options.yaml}\nEOF`}
+          quiet={`${options.flags ? `Of ${counted(sessions, "session")} on this node, proxied connections are closed as chosen` : `No session moves or is closed. ${counted(sessions, "session")} on this node can finish normally`}; leadership is transferred, and /readyz fails.`}
+          command={`guideway drain ${word(name)}${options.flags}`}
           onClose={() => setOpened(undefined)}
         >
           <p>Routers and load balancers that check the node’s readiness stop sending it new sessions. Delete the Drain to undo this.</p>
@@ -183,7 +183,7 @@ function NodeActions({ name, drain, sessions }: { name: string; drain: Drain | u
           dry={(signal) => ask(path(resources.drain, drainName), { method: "DELETE", query: { dryRun: "All" }, signal })}
           act={() => ask(path(resources.drain, drainName), { method: "DELETE" })}
           done={`${name} accepts new sessions again`}
-          command={onObject("delete", "drain", drainName)}
+          command={`guideway undrain ${word(name)}`}
           onClose={() => setOpened(undefined)}
         />
       )}

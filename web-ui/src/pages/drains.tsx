@@ -15,16 +15,7 @@ import { formatPlace } from "../state/route";
 import { socket } from "../state/topology";
 import { onObject } from "../state/shell";
 
-const EXAMPLE = `kubectl apply -f - <<'EOF'
-apiVersion: guideway.dev/v1alpha1
-kind: Drain
-metadata: {name: web-1}
-spec:
-  target: {endpoint: {ip: 10.0.0.11, port: 80}}
-  deadline: 30m
-  atDeadline: Close
-  pace: {sessionsPerSecond: 50}
-EOF`;
+const EXAMPLE = "guideway drain 10.0.0.11:80 --close-after 30m";
 
 export function targetOf(drain: Drain): { kind: string; name: string; filter: string } {
   const { endpoint, backend, node } = drain.spec?.target ?? {};
@@ -43,7 +34,7 @@ export function DrainsPage() {
   const drains = useObjects<Drain>(resources.drain);
   return (
     <>
-      <PageHead title="Drains" lead="A drain stops new sessions to an endpoint, a Backend or a node. Existing sessions finish normally or end at the deadline. Delete the Drain to undo it." command="kubectl get drains -o wide" />
+      <PageHead title="Drains" lead="A drain stops new sessions to an endpoint, a Backend or a node. Existing sessions finish normally or end at the deadline. Delete the Drain to undo it." command="guideway get drains -o wide" />
       <Fault error={drains.error} what="Failed to watch Drains." />
       {drains.state === "loading" && <Loading what="drains" />}
       {drains.state === "live" && drains.items.length === 0 && (

@@ -18,7 +18,7 @@ export function EventsPage() {
       <PageHead
         title="Events"
         lead="Each node keeps its last 1,024 cluster events and user actions since it started. The audit log has every write, session close, denied request and sign-in."
-        command={`kubectl get events ${scope(namespace)}`}
+        command={`guideway get events ${scope(namespace)}`}
       />
       <Fault error={events.error} what="Failed to load events." />
       <Warnings texts={events.data?.warnings ?? []} />

@@ -32,7 +32,7 @@ export function FlowPage() {
       <PageHead
         title="Flow"
         lead="New sessions, bytes and errors per second over the last 10 to 20 seconds, problems first. Select a name or its errors to see the sessions."
-        command={`kubectl get trafficstats ${scope(namespace)}\nkubectl get pools ${scope(namespace)}`}
+        command={`guideway get trafficstats ${scope(namespace)}\nguideway get pools ${scope(namespace)}`}
       >
         <div className="hide-phone">
           <Segments label="Width of the bands" options={METRICS} value={value} onChange={(by) => replaceQuery({ by, page: undefined })} />

@@ -32,7 +32,7 @@ export function GatewaysPage() {
   const stats = indexStats(polled.error ? [] : (polled.data?.items ?? []));
   return (
     <>
-      <PageHead title="Gateways" lead="A Gateway’s listeners are the ports that nodes listen on. Several services can share one." command={`kubectl get gateways,listenersets ${scope(namespace)} -o wide`} />
+      <PageHead title="Gateways" lead="A Gateway’s listeners are the ports that nodes listen on. Several services can share one." command={`guideway get gateways,listenersets ${scope(namespace)} -o wide`} />
       <Fault error={error} what="Failed to load Gateways." />
       <Fault error={polled.error} what="Failed to load the state of the listeners." />
       {isPending && <Loading what="Gateways" />}

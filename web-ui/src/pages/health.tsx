@@ -40,7 +40,7 @@ export function HealthPage() {
       <PageHead
         title="Health"
         lead="Every node probes each endpoint that has a health check. An endpoint that is down on a majority of live nodes gets no new sessions; otherwise only the nodes whose checks fail avoid it."
-        command={`kubectl get endpointhealths ${place}\nkubectl get endpointhealths ${place} --field-selector status.health=Down -o yaml`}
+        command={`guideway get endpointhealths ${place}\nguideway get endpointhealths ${place} --field-selector status.health=Down -o yaml`}
       >
         <Segments label="Show" options={SHOWN} value={shown} onChange={(show) => replaceQuery({ show })} />
       </PageHead>

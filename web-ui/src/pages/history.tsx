@@ -44,7 +44,7 @@ export function HistoryPage() {
   const mayRestore = (index: number) => index > 0 && mayRevert(revisions.slice(0, index));
   return (
     <>
-      <PageHead title="History" lead="Every configuration change to the objects that you may read, in all namespaces." command="kubectl get revisions">
+      <PageHead title="History" lead="Every configuration change to the objects that you may read, in all namespaces." command="guideway history">
         {revisions.length > 0 && mayRevert(revisions.slice(0, 1)) && (
           <button type="button" className="button" onClick={() => setRollback({})}>
             Undo last change

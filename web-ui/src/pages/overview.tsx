@@ -7,8 +7,7 @@ import { highlights } from "../state/highlights";
 import { useEvents, useNodes, useWidest } from "../state/live";
 import { nodeHealth } from "../state/node-health";
 import { useNamespace } from "../state/objects";
-import { scope } from "../state/shell";
-import { totalsSelector } from "../state/stats";
+import { within } from "../state/shell";
 
 const MAX_EVENTS = 40;
 
@@ -21,7 +20,7 @@ export function OverviewPage() {
   const note = lost.length > 0 ? `${lost.length} down` : silent.length > 0 ? `${silent.length} unreachable` : hasLeader ? "all reachable" : "no leader: writes are unavailable";
   return (
     <>
-      <PageHead title="Overview" command={`kubectl get trafficstats ${scope(namespace)} --field-selector ${totalsSelector(namespace)}`} />
+      <PageHead title="Overview" command={`guideway status\nguideway stats${within(namespace)}`} />
       <TrafficTiles>
         {nodes && (
           <Stat label="Nodes" bad={ready.length < nodes.length || !hasLeader} note={<a href="#/cluster">{note}</a>}>

@@ -36,7 +36,7 @@ export function PoliciesPage() {
   const plurals = KINDS.map(({ resource }) => resource.plural).join(",");
   return (
     <>
-      <PageHead title="Policies" lead="The forms cover common settings; Apply YAML covers all. Health checks and standby endpoints can also be part of a Backend, which is not listed here." command={`kubectl get ${plurals} ${scope(useNamespace())}`}>
+      <PageHead title="Policies" lead="The forms cover common settings; Apply YAML covers all. Health checks and standby endpoints can also be part of a Backend, which is not listed here." command={`guideway get ${plurals} ${scope(useNamespace())}`}>
         <PolicyButtons forms={["health", "limits", "acl", "forwarding", "standby"]} />
       </PageHead>
       {KINDS.map(({ resource, purpose }) => (

@@ -14,6 +14,7 @@ import { ServiceDiagram } from "../parts/service-diagram";
 import { ServiceEndpoints } from "../parts/service-endpoints";
 import { Reasons, ServingBadges } from "../parts/serving";
 import { SurvivalBadge, SurvivalReason } from "../parts/survival";
+import { TrafficCharts } from "../parts/traffic";
 import { EXPOSE_LABEL } from "../state/expose-form";
 import { count, latency, perSecond, rate } from "../state/format";
 import { chooseNamespace, useNamespace, useObjects } from "../state/objects";
@@ -21,7 +22,7 @@ import { formatPlace } from "../state/route";
 import { useServiceTraffic } from "../state/service-traffic";
 import { type Service, sessionFilterOf, useServices } from "../state/services";
 import { serving } from "../state/serving";
-import { onObject, scope } from "../state/shell";
+import { onObject, within, word } from "../state/shell";
 import { sessionsBehind, throughput } from "../state/stats-table";
 import { SURVIVES_NODE_LOSS, routeSurvival } from "../state/survival";
 import { routeConditions } from "../state/topology";
@@ -70,7 +71,7 @@ function Details({ service }: { service: Service }) {
   const gateways = [...new Set(frontends.map(({ gateway }) => gateway))];
   return (
     <article className="stack" aria-label={of}>
-      <PageHead title={service.name} command={`${onObject("get", resource.plural, name, namespace, "-o yaml")}\nkubectl get trafficstats ${scope(namespace)} --field-selector spec.route=${service.name}`} />
+      <PageHead title={service.name} command={`${onObject("get", resource.plural, name, namespace, "-o yaml")}\nguideway stats${within(namespace)} --route ${word(service.name)}`} />
       <header className="row">
         <Badge>{resource.kind}</Badge>
         <ServingBadges state={serving(traffic.stats)} conditions={conditions} of={of} />
@@ -101,6 +102,7 @@ function Details({ service }: { service: Service }) {
       )}
       {rebalance && <RebalancePanel rebalance={rebalance} route={service.name} />}
       <ServiceBackends service={service} />
+      {traffic.stats && <TrafficCharts route={traffic.stats} />}
       <div className="grid-2 start">
         <ServiceClients service={service} />
         <Bans gateways={[...new Set((pool?.spec?.listeners ?? []).map((one) => `${one.namespace}/${one.gateway}`)), ...gateways.map(({ key }) => key)]} />

@@ -42,7 +42,7 @@ export function ServicesPage() {
   entries.sort((one, other) => severity(other.stats ?? {}) - severity(one.stats ?? {}) || NAMES.compare(one.service.name, other.service.name));
   return (
     <>
-      <PageHead title="Services" lead="Problems first. Search by name, address, server name, Backend or endpoint." command={`kubectl get tcproutes,udproutes,tlsroutes,backends ${scope(namespace)} -o wide`}>
+      <PageHead title="Services" lead="Problems first. Search by name, address, server name, Backend or endpoint." command={`guideway get tcproutes,udproutes,tlsroutes,backends ${scope(namespace)} -o wide`}>
         <AddService />
       </PageHead>
       <Fault error={error} what="Failed to load services." />

@@ -1,13 +1,14 @@
 // One session: what passes, what the kernel says of it, and why it is where it is.
 import { useQuery } from "@tanstack/react-query";
 import { useMemo, useState } from "react";
-import { ApiError, ask } from "../api/http";
+import { ask } from "../api/http";
 import { collection, path, resources } from "../api/resources";
 import type { RouteReview, Session } from "../api/types";
 import { BanClient } from "../parts/ban";
 import { Badge, Card, Empty, Fault, Loading, PageHead, Stat } from "../parts/basics";
 import { Chart } from "../parts/chart";
 import { ActionDialog } from "../parts/dialog";
+import { type Rates, useFollowedSession } from "../state/followed-session";
 import { bytes, count, duration, moment, rate } from "../state/format";
 import { columns, useHistory } from "../state/history";
 import { useMay } from "../state/rights";
@@ -16,27 +17,33 @@ import { serviceUrl, useListenerLabels } from "../state/services";
 import { CHOICES, stateLabel } from "../state/session-words";
 import { reviewOf } from "../state/why";
 import { onObject } from "../state/shell";
-
-const EVERY = 1_000;
+import { ClosedTable } from "./closed";
 
 export function SessionPage({ namespace, name }: { namespace: string; name: string }) {
-  const found = useQuery({
-    queryKey: ["session", namespace, name],
-    queryFn: async ({ signal }) => ({ session: (await ask<Session>(path(resources.session, name, namespace), { signal })).body, at: Date.now() }),
-    refetchInterval: ({ state }) => (state.error instanceof ApiError && state.error.code === 404 ? false : EVERY),
-    retry: false,
-  });
+  const { found, ended, closed } = useFollowedSession(namespace, name);
   const [closing, setClosing] = useState(false);
   const mayClose = useMay("delete", resources.session, namespace);
   const labelOf = useListenerLabels();
   const session = found.data?.session;
-  const rates = session?.status?.rates;
+  const rates = found.data?.rates;
   const seesReplies = session?.status?.bytesFromEndpoint !== undefined;
   const values = useMemo(() => ({ received: rates?.bytesFromClient ?? 0, ...(seesReplies && { sent: rates?.bytesFromEndpoint ?? 0 }) }), [rates, seesReplies]);
-  const history = useHistory(`session ${name}`, found.data?.at, values);
+  const history = useHistory(`session ${session?.spec?.protocol} ${session?.spec?.client} ${session?.spec?.route}`, rates && found.data?.at, values);
   const drawn = useMemo(() => columns(history, ["received", "sent"]), [history]);
-  const ended = found.error instanceof ApiError && found.error.code === 404;
+  const ending = closed && (
+    <Card title="How it ended" flush>
+      <ClosedTable sessions={[closed]} />
+    </Card>
+  );
   if (found.isPending) return <Loading what="the session" />;
+  if (!session && closed) {
+    return (
+      <>
+        <PageHead title={`${closed.spec?.client} → ${closed.spec?.endpoint ?? "no endpoint"}`} lead={`The session ${name} has ended.`} />
+        {ending}
+      </>
+    );
+  }
   if (!session) {
     return ended ? (
       <Empty title={`The session ${name} has ended`}>
@@ -69,6 +76,7 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
         {spec?.client && <BanClient client={spec.client} />}
       </PageHead>
       {ended && <div className="said info">This session has ended. Showing data from {moment(found.data?.at)}.</div>}
+      {ending}
       {!ended && <Fault error={found.error} what={`Failed to refresh the session. Showing data from ${moment(found.data?.at)}.`} />}
       <div className="stats">
         <Stat label="From the client" note={`${bytes(status?.bytesFromClient)} total`}>
@@ -105,10 +113,13 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
             <dt>Destination</dt>
             <dd className="mono">{status?.dialledAddress ?? "–"}</dd>
             <dt>Node</dt>
-            <dd>
-              {spec?.node}
-              {status?.sourceAddress && <span className="quiet mono"> from {status.sourceAddress}</span>}
-            </dd>
+            <dd data-testid="node">{spec?.node}</dd>
+            {status?.sourceAddress && (
+              <>
+                <dt>The server sees</dt>
+                <dd className="mono">{status.sourceAddress}</dd>
+              </>
+            )}
             <dt>Endpoint</dt>
             <dd className="mono">{spec?.endpoint ?? "not selected yet"}</dd>
             <dt>Forwarding</dt>
@@ -141,7 +152,7 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
       <div className="grid-2">
         <WhyHere session={session} />
         <Performance session={session} />
-        <Kernel session={session} />
+        <Kernel session={session} rates={rates} />
       </div>
       {closing && (
         <ActionDialog
@@ -191,12 +202,10 @@ function WhyHere({ session }: { session: Session }) {
   });
   const choice = status?.choice;
   const facts = [
-    ["Table row", choice?.row],
-    ["Generation", choice?.generation],
     ["Pin", choice?.pin],
     ["Affinity entry", choice?.affinityEntry],
     ["Drain", choice?.drain],
-  ].filter((fact): fact is [string, string | number] => fact[1] !== undefined);
+  ].filter((fact): fact is [string, string] => fact[1] !== undefined);
   const answer = review.data?.status;
   const same = answer?.endpoint === spec?.endpoint;
   return (
@@ -214,7 +223,7 @@ function WhyHere({ session }: { session: Session }) {
           {facts.map(([label, value]) => (
             <div key={label} style={{ display: "contents" }}>
               <dt>{label}</dt>
-              <dd className="mono">{typeof value === "number" ? count(value) : value}</dd>
+              <dd className="mono">{value}</dd>
             </div>
           ))}
         </dl>
@@ -263,7 +272,7 @@ function Performance({ session }: { session: Session }) {
   );
 }
 
-function Kernel({ session }: { session: Session }) {
+function Kernel({ session, rates }: { session: Session; rates: Rates | undefined }) {
   const tcp = session.status?.tcp;
   if (session.spec?.protocol === "UDP") {
     const { status } = session;
@@ -272,11 +281,11 @@ function Kernel({ session }: { session: Session }) {
         <dl className="facts">
           <dt>From the client</dt>
           <dd>
-            {count(status?.packetsFromClient)} ({count(status?.rates?.packetsFromClient)} per second)
+            {count(status?.packetsFromClient)} ({count(rates?.packetsFromClient)} per second)
           </dd>
           <dt>From the endpoint</dt>
           <dd>
-            {status?.bytesFromEndpoint === undefined ? "unknown" : `${count(status.packetsFromEndpoint)} (${count(status.rates?.packetsFromEndpoint)} per second)`}
+            {status?.bytesFromEndpoint === undefined ? "unknown" : `${count(status.packetsFromEndpoint)} (${count(rates?.packetsFromEndpoint)} per second)`}
           </dd>
         </dl>
       </Card>

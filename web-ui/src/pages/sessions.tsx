@@ -16,7 +16,7 @@ import { formatPlace, go, replaceQuery, usePlace } from "../state/route";
 import { FILTER_WORDS, parseFilter } from "../state/session-filter";
 import { AHEAD, EMPTY, type Feed, type Row, SessionFeed } from "../state/session-feed";
 import { CHOICES, isError, stateLabel } from "../state/session-words";
-import { quoted, scope } from "../state/shell";
+import { quoted, within } from "../state/shell";
 import { Store, useStore } from "../state/store";
 
 const GROUPINGS = [
@@ -53,7 +53,7 @@ const COLUMNS: Column[] = [
   { id: "why", title: "Chosen by", width: "88px", cell: (row) => <span title={CHOICES[row.why]?.help}>{CHOICES[row.why]?.label ?? row.why}</span> },
   { id: "state", title: "State", width: "94px", cell: (row) => <State row={row} /> },
   { id: "survives", title: "Survives", width: "70px", cell: (row) => <Survives row={row} /> },
-  { id: "rate", title: "Rate", sorted: "Mean rate", width: "80px", sort: "rate", number: true, cell: (row) => rate(row.rate) },
+  { id: "rate", title: "Rate", sorted: "Mean rate", width: "80px", sort: "rate", number: true, cell: (row) => rate(row.isNew ? undefined : row.rate) },
   { id: "bytes", title: "Bytes", width: "76px", sort: "bytes", number: true, cell: (row) => <Bytes row={row} /> },
   { id: "idle", title: "Idle", width: "57px", sort: "idle", number: true, cell: (row) => shortDuration(row.idle) },
   { id: "age", title: "Age", width: "57px", sort: "age", number: true, cell: (row) => shortDuration(row.age) },
@@ -72,6 +72,7 @@ function Route({ route }: { route: string }) {
 }
 
 function Bytes({ row }: { row: Row }) {
+  if (row.isNew) return <span title="Shown at the next refresh">–</span>;
   if (row.sent !== undefined) return bytes(row.received + row.sent);
   return <span title={`${bytes(row.received)} from the client; replies bypass the node`}>unknown</span>;
 }
@@ -111,8 +112,8 @@ export function SessionsPage() {
     return () => clearTimeout(timer);
   }, [typed, filterText]);
   const filter = useMemo(() => parseFilter(filterText), [filterText]);
-  const selector = filter.fieldSelector ? ` --field-selector ${quoted(filter.fieldSelector)}` : "";
-  const each = `kubectl get sessions ${scope(namespace)} -o wide${selector}\nguideway sessions top`;
+  const selector = filter.fieldSelector ? ` --filter ${quoted(filter.fieldSelector)}` : "";
+  const each = `guideway sessions list${within(namespace)} -o wide${selector}\nguideway sessions top`;
   return (
     <>
       <PageHead title="Sessions" command={group === "" ? each : groupsCommand([group], namespace, filter.fieldSelector)}>
@@ -126,7 +127,7 @@ export function SessionsPage() {
             className={filter.fault ? "input bad" : "input"}
             style={{ width: "100%" }}
             type="search"
-            placeholder="Client address, or fields: client=10.0.0.0/8 route=shop/web node!=node-1 age>5m"
+            placeholder="Client, address:port from a server’s log, or fields: route=shop/web port=5432 survives=no age>5m"
             value={typed}
             onChange={(event) => setTyped(event.target.value)}
             title={`Fields: ${FILTER_WORDS.join(", ")}`}
@@ -212,8 +213,11 @@ function FeedState({ feed, paused }: { feed: Feed; paused: boolean }) {
 }
 
 function NoSessions({ filtered }: { filtered: boolean }) {
+  const source = /(?:^|,)(?:address|status\.sourceAddress)=([^,]+)/.exec(parseFilter(usePlace().query.get("filter") ?? "").fieldSelector)?.[1];
   return filtered ? (
-    <Empty title="No matching sessions">Remove filters or select all namespaces.</Empty>
+    <Empty title="No matching sessions">
+      Remove filters, select all namespaces, or search the <a href={formatPlace(["closed"], { source })}>closed sessions</a>.
+    </Empty>
   ) : (
     <Empty title="No active sessions">
       Sessions appear here when clients connect to a listener. That needs a programmed Gateway and an accepted route;{" "}
@@ -311,7 +315,7 @@ function CloseAll({ fieldSelector, fault, text }: { fieldSelector: string; fault
   const [open, setOpen] = useState(false);
   const may = useMay("deletecollection", resources.session, namespace);
   if (!may || fieldSelector === "" || fault) return null;
-  const command = `kubectl delete sessions ${scope(namespace)} --field-selector ${quoted(fieldSelector)}`;
+  const command = `guideway sessions kill${within(namespace)} --filter ${quoted(fieldSelector)}`;
   return (
     <>
       <button type="button" className="button" onClick={() => setOpen(true)}>

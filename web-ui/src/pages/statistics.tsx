@@ -5,7 +5,7 @@ import { Listing } from "../parts/listing";
 import { COLUMNS, StatsTable } from "../parts/stats-table";
 import { useNamespace } from "../state/objects";
 import { replaceQuery, usePlace } from "../state/route";
-import { scope } from "../state/shell";
+import { within } from "../state/shell";
 import { useRouteStats } from "../state/stats";
 import { type RouteStats, groupByRoute, problemsFirst } from "../state/stats-table";
 
@@ -47,7 +47,7 @@ export function StatisticsPage() {
       <PageHead
         title="Statistics"
         lead="Counters of all live nodes since their start. Select a failure count to see the sessions behind it."
-        command={`kubectl get trafficstats ${scope(namespace)} --field-selector 'spec.route!='`}
+        command={`guideway stats${within(namespace)} -o wide`}
       >
         <Segments label="Columns" options={VIEWS} value={isLatency ? "latency" : ""} onChange={(view) => replaceQuery({ view, sort: undefined, reversed: undefined })} />
       </PageHead>

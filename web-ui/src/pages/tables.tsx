@@ -27,7 +27,7 @@ export function TablesPage() {
       <PageHead
         title="Tables"
         lead="Each route has a Maglev lookup table, identical on every node. By default a connection’s hash selects a row, and the row selects the endpoint, so an endpoint’s share of the rows is its share of new connections. With Maglev, any node selects the same endpoint after a node is lost."
-        command={`kubectl get pools ${scope(namespace)} -o wide`}
+        command={`guideway get pools ${scope(namespace)} -o wide`}
       />
       <Fault error={pools.error} what="Failed to load tables." />
       {pools.isPending && <Loading what="tables" />}

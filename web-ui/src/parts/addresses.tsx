@@ -7,6 +7,7 @@ import { useObjects } from "../state/objects";
 import { Badge, Card } from "./basics";
 import { Listing } from "./listing";
 import { Message } from "./message";
+import { MoveAddress } from "./move-address";
 
 /** Renders nothing in a cluster without floating addresses. */
 export function FloatingAddresses() {
@@ -27,6 +28,9 @@ export function FloatingAddresses() {
                   <th>Owner</th>
                   <th>Last move</th>
                   <th>State</th>
+                  <th>
+                    <span className="hidden-text">Actions</span>
+                  </th>
                 </tr>
               </thead>
               <tbody>
@@ -43,7 +47,8 @@ export function FloatingAddresses() {
 }
 
 /** `holders` are those that a node without a leader knows from heartbeats. */
-function Row({ address: { metadata, status }, holders }: { address: FloatingAddress; holders: string[] | undefined }) {
+function Row({ address, holders }: { address: FloatingAddress; holders: string[] | undefined }) {
+  const { metadata, status } = address;
   const users = (status?.users ?? []).map((user) => (user.namespace ? `${user.kind} ${user.namespace}/${user.name}` : user.kind === "NAT" ? "NAT (source address)" : user.kind));
   const failed = status?.conditions?.find((condition) => condition.status !== "True");
   const move = status?.lastMove;
@@ -74,6 +79,9 @@ function Row({ address: { metadata, status }, holders }: { address: FloatingAddr
         ) : (
           <Badge tone="good">{status?.announce === "None" ? "external" : "announced"}</Badge>
         )}
+      </td>
+      <td className="num">
+        <MoveAddress address={address} />
       </td>
     </tr>
   );

@@ -77,7 +77,7 @@ export function PageHead({ title, lead, command, children }: { title: ReactNode;
         {command && (
           <button type="button" className="button quiet hide-phone" aria-expanded={shown} onClick={() => setShown(!shown)}>
             <Icon name="terminal" />
-            kubectl
+            Command
           </button>
         )}
         {lead && <p className="lead">{lead}</p>}

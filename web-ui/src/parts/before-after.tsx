@@ -18,7 +18,7 @@ export function BeforeAfter({ pool }: { pool: TableChange }) {
               <th>Endpoint</th>
               <th className="num">Share before</th>
               <th className="num">Share after</th>
-              <th className="num">Rows</th>
+              <th className="num">Change</th>
             </tr>
           </thead>
           <tbody>
@@ -31,7 +31,7 @@ export function BeforeAfter({ pool }: { pool: TableChange }) {
                   </td>
                   <td className="num">{share(one.rowsBefore ?? 0, rows)}</td>
                   <td className="num">{share(one.rowsAfter ?? 0, rows)}</td>
-                  <td className="num">{difference === 0 ? "same" : `${difference > 0 ? "+" : "−"}${count(Math.abs(difference))}`}</td>
+                  <td className="num">{difference === 0 ? "same" : `${difference > 0 ? "+" : "−"}${share(Math.abs(difference), rows)}`}</td>
                 </tr>
               );
             })}

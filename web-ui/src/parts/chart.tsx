@@ -25,13 +25,24 @@ export interface ChartProps {
 
 const POWERS = Array.from({ length: 50 }, (_, power) => 2 ** power);
 
-/** One point alone has no line: the chart begins as the two empty minutes before it. */
+/** Seconds that a chart covers at least, so that the first points have a place. */
+const LEAST_SPAN = 20;
+
+/** The data from the step before its first value. One point alone has no line, so it gets an empty one before it. */
 function drawable(data: (number | null)[][]): (number | null)[][] {
-  const times = data[0] ?? [];
-  if (times.length > 1) return data;
+  const first = (data[0] ?? []).findIndex((_, index) => data.slice(1).some((values) => values[index]));
+  const fitted = data.map((values) => values.slice(Math.max(0, first - 1)));
+  const times = fitted[0] ?? [];
+  if (times.length > 1) return fitted;
   const end = times[0] ?? Date.now() / 1000;
-  return [[end - 120, end], ...data.slice(1).map((values) => [null, values[0] ?? null])];
+  return [[end - LEAST_SPAN, end], ...fitted.slice(1).map((values) => [null, values[0] ?? null])];
 }
+
+/** A legend shows the value under the cursor, and the latest one without a cursor. */
+const legend = (format: (value: number) => string) => (chart: uPlot, value: number | null, series: number, index: number | null) => {
+  const shown = index === null ? chart.data[series]?.at(-1) : value;
+  return shown === null || shown === undefined ? "–" : format(shown);
+};
 
 export function Chart({ data, series, format, height = 180, binary = false, label }: ChartProps) {
   const place = useRef<HTMLDivElement>(null);
@@ -55,20 +66,20 @@ export function Chart({ data, series, format, height = 180, binary = false, labe
         height,
         cursor: { drag: { x: false, y: false } },
         scales: {
-          // At least two minutes, so that the first points have a place.
-          x: { range: (_chart, least, most) => [Math.min(least ?? most, most - 120), most] },
+          x: { range: (_chart, least, most) => [Math.min(least ?? most, most - LEAST_SPAN), most] },
           y: { range: (_chart, _least, most) => [0, Math.max(1, most * 1.15)] },
         },
         axes: [{ ...axis, space: 90, values: (_chart, ticks) => ticks.map((tick) => clock(tick * 1000)) }, { ...axis, size: 78, ...(binary ? { incrs: POWERS } : {}), values: (_chart, ticks) => ticks.map((tick) => formatter.current(tick)) }],
         series: [
-          { label: "at", value: (_chart: uPlot, at: number | null) => (at === null ? "–" : moment(at * 1000)) },
+          { label: "at", value: legend((at) => moment(at * 1000)) },
           ...series.map((one) => ({
             label: one.label,
             stroke: colour(`series-${one.colour}`),
             width: 2,
             fill: `color-mix(in srgb, ${colour(`series-${one.colour}`)} 10%, transparent)`,
-            points: { show: false },
-            value: (_chart: uPlot, value: number | null) => (value === null ? "–" : formatter.current(value)),
+            // A single value has no line.
+            points: { show: (drawn: uPlot, index: number) => Array.from(drawn.data[index] ?? []).filter((value) => value !== null).length === 1 },
+            value: legend((value) => formatter.current(value)),
           })),
         ],
       },
@@ -85,7 +96,10 @@ export function Chart({ data, series, format, height = 180, binary = false, labe
     // A chart is made anew only for other series or colours; new data is set below.
   }, [names, height, colours]);
 
-  useEffect(() => chart.current?.setData(drawable(data) as uPlot.AlignedData), [data]);
+  useEffect(() => {
+    chart.current?.setData(drawable(data) as uPlot.AlignedData);
+    chart.current?.setLegend({});
+  }, [data]);
 
   return <div ref={place} role="img" aria-label={label} data-points={data[0]?.length} />;
 }

@@ -123,7 +123,7 @@ export function ActionDialog({ title, verb, danger = false, children, dryKey, dr
       <Fault error={fault} what="The request failed." />
       {command && (
         <div className="stack tight">
-          <span className="small quiet">Equivalent kubectl command</span>
+          <span className="small quiet">Equivalent command</span>
           <Command text={command} />
         </div>
       )}

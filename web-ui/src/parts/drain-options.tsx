@@ -1,12 +1,12 @@
 // The options that the drain forms of an endpoint and of a node share.
 import { useState, type ReactNode } from "react";
-import { yamlString } from "../state/shell";
+import { word } from "../state/shell";
 
 export interface DrainOptions {
   /** The fields that they add to a Drain's `spec`. */
   spec: Record<string, string>;
-  /** The same as lines of YAML. */
-  yaml: string;
+  /** The same as flags of `guideway drain`, each after a space. */
+  flags: string;
   fields: ReactNode;
 }
 
@@ -20,7 +20,7 @@ export function useDrainOptions(target: "endpoint" | "node"): DrainOptions {
     ...(keeps && { affinity: "Keep" }),
     ...(closes && { deadline: "60s", atDeadline: "Close" }),
   };
-  const lines = Object.entries(spec).map(([field, value]) => `\n  ${field}: ${field === "closeIdleAfter" ? yamlString(value) : value}`);
+  const flags = `${closesIdle ? ` --close-idle ${word(idle.trim())}` : ""}${keeps ? " --keep-affinity" : ""}${closes ? " --close-after 60s" : ""}`;
   const fields = (
     <>
       <label className="row">
@@ -51,5 +51,5 @@ export function useDrainOptions(target: "endpoint" | "node"): DrainOptions {
       </label>
     </>
   );
-  return { spec, yaml: lines.join(""), fields };
+  return { spec, flags, fields };
 }

@@ -7,7 +7,7 @@ import { useMay } from "../state/rights";
 import { socket, splitSocket } from "../state/topology";
 import { ActionDialog } from "./dialog";
 import { useDrainOptions } from "./drain-options";
-import { onObject, yamlString } from "../state/shell";
+import { word } from "../state/shell";
 
 export const drainOfEndpoint = (drains: Drain[], endpoint: string): Drain | undefined =>
   drains.find((drain) => {
@@ -37,11 +37,11 @@ export function EndpointDrain({ endpoint, drain }: { endpoint: string; drain: Dr
         <ActionDialog
           title={`Drain ${endpoint}`}
           verb="Drain the endpoint"
-          dryKey={["drain", endpoint, options.yaml]}
+          dryKey={["drain", endpoint, options.flags]}
           dry={(signal) => ask(collection(resources.drain), { method: "POST", body, query: { dryRun: "All" }, signal })}
           act={() => ask(collection(resources.drain), { method: "POST", body })}
           done={`${endpoint} is being drained`}
-          command={`kubectl apply -f - <<'EOF'\napiVersion: guideway.dev/v1alpha1\nkind: Drain\nmetadata: {name: ${yamlString(name)}}\nspec:\n  target: {endpoint: {ip: ${yamlString(ip)}, port: ${port}}}${options.yaml}\nEOF`}
+          command={`guideway drain ${word(endpoint)}${options.flags}`}
           onClose={() => setOpened(undefined)}
         >
           <p>The endpoint gets no new sessions from any route. Existing sessions continue until they end.</p>
@@ -56,7 +56,7 @@ export function EndpointDrain({ endpoint, drain }: { endpoint: string; drain: Dr
           dry={(signal) => ask(path(resources.drain, name), { method: "DELETE", query: { dryRun: "All" }, signal })}
           act={() => ask(path(resources.drain, name), { method: "DELETE" })}
           done={`${endpoint} accepts new sessions again`}
-          command={onObject("delete", "drain", name)}
+          command={`guideway undrain ${word(endpoint)}`}
           onClose={() => setOpened(undefined)}
         />
       )}

@@ -4,7 +4,7 @@ import { resources } from "../api/resources";
 import type { Problem } from "../api/types";
 import { counted, moment } from "../state/format";
 import { useNamespace } from "../state/objects";
-import { useMayConfigure } from "../state/rights";
+import { useMay, useMayConfigure } from "../state/rights";
 import { formatPlace } from "../state/route";
 import { serviceUrl, useListenerLabels } from "../state/services";
 import { usePolledList } from "../state/stats";
@@ -22,8 +22,12 @@ const TONES = { Critical: "bad", Error: "bad", Warning: "", Info: "info" };
 /** The pages of the kinds that have no link of their own. */
 const PAGES: Record<string, string | undefined> = { Drain: "drains", Secret: "certificates", ConfigMap: "certificates", ACMECertificate: "certificates", Gateway: "gateways", ListenerSet: "gateways", Endpoint: "health" };
 
-/** The problems of the selected namespace, or of the cluster. */
-export const useProblems = () => usePolledList<Problem>(resources.problem, useNamespace());
+/** The problems of the selected namespace. Those of nodes and addresses concern every namespace, so whoever may see them gets them too. */
+export function useProblems(): { problems: Problem[] | undefined; error: Error | null } {
+  const selected = useNamespace();
+  const { data, error } = usePolledList<Problem>(resources.problem, useMay("list", resources.problem) ? undefined : selected);
+  return { problems: data?.items.filter(({ metadata }) => !selected || !metadata?.namespace || metadata.namespace === selected), error };
+}
 
 /** One row for each cause, with the problems of all objects that have it. */
 function byCause(problems: Problem[]): Problem[][] {
@@ -51,10 +55,9 @@ function subjectOf({ object, reason, revision }: Problem, labelOf: (listener: st
 
 /** Renders nothing without problems. `kinds` narrows the list to the cluster's objects of those kinds. */
 export function Problems({ kinds }: { kinds?: string[] }) {
-  const selected = useNamespace();
-  const { data, error } = usePolledList<Problem>(resources.problem, kinds ? undefined : selected);
+  const { problems: all = [], error } = useProblems();
   const labelOf = useListenerLabels();
-  const problems = (data?.items ?? []).filter(({ object }) => kinds?.includes(object?.kind ?? "") ?? true);
+  const problems = all.filter(({ object }) => kinds?.includes(object?.kind ?? "") ?? true);
   return (
     <>
       <Fault error={error} what="Failed to check for problems." />

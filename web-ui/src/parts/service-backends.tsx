@@ -8,6 +8,7 @@ import { useObjects } from "../state/objects";
 import { useMay } from "../state/rights";
 import type { Service } from "../state/services";
 import { originOf } from "../state/topology";
+import { AddServer } from "./add-server";
 import { Badge, Card } from "./basics";
 import { CanaryDialog } from "./canary";
 import { EditDialog } from "./edit-dialog";
@@ -72,6 +73,7 @@ function Row({ service, backendRef: ref, backend, mayChange }: { service: Servic
       <td className="num" data-label="Share">{share(weight, total)}</td>
       <td className="wide">
         <div className="row tight end">
+          {backend && <AddServer backend={backend} />}
           {backend && writer && <SwitchoverButton backend={backend} />}
           {backend && !writer && backend.spec.endpoints.length > 1 && <EndpointWeights backend={backend} />}
           {mayChange && weight === 0 && refs.length > 1 && (

@@ -74,7 +74,7 @@ export function ServiceDiagram({ service, traffic }: { service: Service; traffic
   const layout = useLayout(service, traffic);
   const sessions = (term: string) => formatPlace(["sessions"], { filter: `${sessionFilterOf(service)} ${term}` });
   return (
-    <Card title="Address → node → endpoint" actions={<span className="small quiet hide-phone">Band width: new sessions per second</span>}>
+    <Card title="Address → node → endpoint" actions={<span className="small quiet hide-phone">A thicker line has more new sessions</span>}>
       {layout.omitted > 0 && <p className="said info">Not drawn: {layout.omitted} more. Each column has at most {MAX_BOXES} boxes.</p>}
       <Diagram label="Addresses, nodes and endpoints" rows={layout.rows} bands={bandsOf(layout)}>
         {layout.addresses.map((one) => (

@@ -8,14 +8,22 @@ import { formatPlace } from "../state/route";
 import type { ServiceEndpoint, ServiceTraffic } from "../state/service-traffic";
 import { type Service, sessionFilterOf } from "../state/services";
 import { type Serving, serving } from "../state/serving";
-import { sessionsBehind, throughput } from "../state/stats-table";
+import { isSlow, sessionsBehind, throughput } from "../state/stats-table";
 import { Badge, Card, Meter } from "./basics";
 import { EndpointDrain, drainOfEndpoint } from "./endpoint-drain";
+import { objections } from "./health-badge";
 import { Listing } from "./listing";
+import { Message } from "./message";
 import { EndpointBadges } from "./serving";
 import { Table } from "./table";
 
 const NUMERIC = ["Active", "Throughput", "Errors", "Response"];
+
+const responseOf = ({ stats }: ServiceEndpoint): number | undefined => stats?.status?.total?.responseTime?.p90Microseconds;
+
+/** Why its health check fails, or else the problem that its traffic shows. */
+const reasonOf = ({ health, stats }: ServiceEndpoint): string | undefined =>
+  (health?.status?.health === "Down" ? health.status.reason : undefined) ?? (health && objections(health)[0]?.reason) ?? stats?.status?.problems?.[0]?.message;
 
 /** `children` are the card's actions. */
 export function ServiceEndpoints({ service, traffic, children }: { service: Service; traffic: ServiceTraffic; children: ReactNode }) {
@@ -29,7 +37,7 @@ export function ServiceEndpoints({ service, traffic, children }: { service: Serv
           {(shown) => (
             <Table label="Endpoints" headings={["Endpoint", "Backend", "State", "Share of new sessions", ...NUMERIC, ""]} numeric={NUMERIC}>
               {shown.map((one) => (
-                <Row key={`${one.origin} ${one.endpoint}`} service={service} one={one} route={serving(traffic.stats)} active={traffic.active({ endpoint: one.endpoint })} drain={drainOfEndpoint(drains, one.endpoint)} />
+                <Row key={`${one.origin} ${one.endpoint}`} service={service} one={one} peers={traffic.endpoints} route={serving(traffic.stats)} active={traffic.active({ endpoint: one.endpoint })} drain={drainOfEndpoint(drains, one.endpoint)} />
               ))}
             </Table>
           )}
@@ -49,15 +57,21 @@ export function ServiceEndpoints({ service, traffic, children }: { service: Serv
   );
 }
 
-function Row({ service, one, route, active, drain }: { service: Service; one: ServiceEndpoint; route: Serving; active: string; drain: Drain | undefined }) {
+function Row({ service, one, peers, route, active, drain }: { service: Service; one: ServiceEndpoint; peers: ServiceEndpoint[]; route: Serving; active: string; drain: Drain | undefined }) {
   const { endpoint, stats } = one;
   const total = stats?.status?.total;
+  const reason = reasonOf(one);
   return (
     <tr data-endpoint={endpoint}>
       <td className="mono wraps socket">{endpoint}</td>
       <td className="wraps">{one.origin.split("/")[2]}</td>
       <td>
         <EndpointBadges tableState={drain?.status?.phase === "Drained" ? "Drained" : one.standing} health={one.health} stats={stats} route={route} />
+        {reason && (
+          <div className="small quiet wraps" data-testid="reason">
+            <Message text={reason} route={service.name} />
+          </div>
+        )}
       </td>
       <td className="wide">
         <div className="row">
@@ -80,7 +94,16 @@ function Row({ service, one, route, active, drain }: { service: Service; one: Se
           count(total?.errors)
         )}
       </td>
-      <td className="num" data-label="Response">{latency(total?.responseTime?.p90Microseconds)}</td>
+      <td className="num" data-label="Response">
+        {isSlow(responseOf(one), peers.filter((peer) => peer !== one).map(responseOf)) && (
+          <>
+            <Badge tone="warn" title="It takes at least three times as long as the other endpoints">
+              slow
+            </Badge>{" "}
+          </>
+        )}
+        {latency(responseOf(one))}
+      </td>
       <td className="num">
         <EndpointDrain endpoint={endpoint} drain={drain} />
       </td>

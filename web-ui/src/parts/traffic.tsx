@@ -1,9 +1,11 @@
 // The traffic overview of the front page: current rates, routes with problems first, and history.
 import { type ReactNode, useMemo, useState } from "react";
+import { resources } from "../api/resources";
+import type { TrafficStats } from "../api/types";
 import { count, counted, perSecond, rate, share } from "../state/format";
 import { useNamespace } from "../state/objects";
-import { useRouteStats, useTotals } from "../state/stats";
-import { chartData, groupByRoute, problemsFirst, severity } from "../state/stats-table";
+import { totalsSelector, usePolledList, useRouteStats, useTotals } from "../state/stats";
+import { busiestAfterProblems, chartData, groupByRoute, severity, throughput } from "../state/stats-table";
 import { NoServices } from "./add-service";
 import { Card, Fault, Segments, Stat, Warnings } from "./basics";
 import { Chart } from "./chart";
@@ -13,6 +15,8 @@ import { COLUMNS, StatsTable } from "./stats-table";
 /** Routes on the front page; more of them if they have problems. */
 const MIN_ROUTES = 5;
 const MAX_ROUTES = 20;
+/** Healthy routes that follow those with problems. */
+const BUSIEST = 3;
 
 const ROUTE_COLUMNS = COLUMNS.filter(({ id }) => ["name", "state", "trend", "active", "rate", "errors", "connectFailures", "response"].includes(id));
 
@@ -29,7 +33,7 @@ export function TrafficTiles({ children }: { children: ReactNode }) {
   const namespace = useNamespace();
   const totals = useTotals(namespace, DEFAULT_RANGE);
   const routes = useRouteStats(namespace, false).data?.items;
-  const problems = useProblems().data?.items;
+  const { problems } = useProblems();
   const total = totals.data?.items[0]?.status?.total;
   const { sessions = 0, errors = 0, bytesFromClient = 0, bytesFromEndpoint = 0 } = total?.rates ?? {};
   const within = namespace ? `in ${namespace}` : "in all namespaces";
@@ -61,11 +65,13 @@ export function TrafficTiles({ children }: { children: ReactNode }) {
 
 export function RouteProblems() {
   const { data, error } = useRouteStats(useNamespace(), false);
-  const routes = useMemo(() => groupByRoute(data?.items ?? [], problemsFirst), [data]);
+  const routes = useMemo(() => groupByRoute(data?.items ?? [], busiestAfterProblems), [data]);
   const problems = routes.filter(({ route }) => severity(route) > 0).length;
-  const shown = routes.slice(0, Math.min(MAX_ROUTES, Math.max(MIN_ROUTES, problems)));
+  // The service with the most bytes may have few sessions.
+  const heaviest = routes.reduce((most, one) => (throughput(one.route) > throughput(most?.route ?? {}) ? one : most), routes[0]);
+  const shown = routes.filter((one, index) => one === heaviest || index < Math.min(MAX_ROUTES, Math.max(MIN_ROUTES, problems + BUSIEST)));
   return (
-    <Card title="Services, problems first" flush actions={<a href="#/services">{shown.length < routes.length ? `all ${count(routes.length)} services` : "all services"}</a>}>
+    <Card title="Services, problems and busiest first" flush actions={<a href="#/services">{shown.length < routes.length ? `all ${count(routes.length)} services` : "all services"}</a>}>
       <Fault error={error} what="Failed to load the routes’ statistics." />
       {data && routes.length === 0 && <NoServices />}
       {shown.length > 0 && <StatsTable label="Services" routes={shown} columns={ROUTE_COLUMNS} />}
@@ -73,10 +79,13 @@ export function RouteProblems() {
   );
 }
 
-export function TrafficCharts() {
+/** The traffic of one route, or else of the selected namespace. */
+export function TrafficCharts({ route }: { route?: TrafficStats }) {
   const [range, setRange] = useState<(typeof RANGES)[number]["value"]>(DEFAULT_RANGE);
-  const { data, error } = useTotals(useNamespace(), range);
-  const history = data?.items[0]?.status?.history;
+  const namespace = useNamespace();
+  const fieldSelector = route ? `spec.scope=Route,spec.route=${route.spec?.route}` : totalsSelector(namespace);
+  const { data, error } = usePolledList<TrafficStats>(resources.trafficStats, route?.metadata?.namespace ?? namespace, { fieldSelector, history: range });
+  const history = data?.items.find(({ spec }) => spec?.protocol === route?.spec?.protocol)?.status?.history;
   const charts = useMemo(
     () => ({
       errors: chartData(history, ["errors"]),
@@ -89,7 +98,7 @@ export function TrafficCharts() {
   return (
     <Card title="Traffic" actions={<Segments label="Time range" options={RANGES} value={range} onChange={setRange} />}>
       {/* The tiles report a failure of the default range. */}
-      {range !== DEFAULT_RANGE && <Fault error={error} what="Failed to load the history." />}
+      {(route || range !== DEFAULT_RANGE) && <Fault error={error} what="Failed to load the history." />}
       <div className="grid-2">
         <Titled title="Error rate">
           <Chart label="Error rate" data={charts.errors} format={perSecond} height={130} series={[{ label: "errors", colour: 6 }]} />

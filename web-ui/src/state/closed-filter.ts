@@ -2,6 +2,8 @@
 
 export const TEXT_FILTERS = [
   { key: "client", label: "Client", field: "spec.client", example: "10.0.0.0/8" },
+  { key: "source", label: "Source in the server’s log", field: "status.sourceAddress", example: "192.0.2.100:45349" },
+  { key: "port", label: "Port", field: "spec.port", example: "5432" },
   { key: "gateway", label: "Gateway", field: "spec.listener.gateway", example: "shop/edge" },
   { key: "listener", label: "Listener", field: "spec.listener.name", example: "https" },
   { key: "route", label: "Route", field: "spec.route", example: "shop/web" },

@@ -30,10 +30,7 @@ describe("what the first page tells", () => {
   it("has one line for each generation", () => {
     const active = (name: string, generation: number) => event(generation, "TablesActive", name, `active-tcproute-${generation}`);
     const told = highlights([active("web", 12), active("mail", 12), active("web", 13), ...["a", "b", "c", "d"].map((name) => active(name, 14))], 40);
-    expect(told.map((one) => [one.involvedObject?.name, one.message])).toEqual([
-      ["14", "active on all nodes; it changes the tables of shop/a, shop/b, shop/c and others"],
-      ["13", "active on all nodes; it changes the table of shop/web"],
-      ["12", "active on all nodes; it changes the tables of shop/web and shop/mail"],
-    ]);
+    const routes = ["shop/a, shop/b, shop/c and others", "shop/web", "shop/web and shop/mail"];
+    expect(told.map((one) => one.message)).toEqual(routes.map((names) => `all nodes now balance ${names} over the new endpoints or weights`));
   });
 });

@@ -22,13 +22,12 @@ function perGeneration(events: Event[]): Event[] {
     if (generation) generations.set(generation, [...(generations.get(generation) ?? []), event]);
     else others.push(event);
   }
-  return [...others, ...[...generations].map(([generation, all]) => activated(generation, all))];
+  return [...others, ...[...generations.values()].map(activated)];
 }
 
-function activated(generation: string, events: Event[]): Event {
+function activated(events: Event[]): Event {
   const routes = events.map(({ involvedObject: route }) => `${route?.namespace}/${route?.name}`);
   const named = [...routes.slice(0, NAMED), ...(routes.length > NAMED ? ["others"] : [])];
   const last = named.length > 1 ? ` and ${named.pop()}` : "";
-  const message = `active on all nodes; it changes the ${routes.length > 1 ? "tables" : "table"} of ${named.join(", ")}${last}`;
-  return { ...events[0], involvedObject: { kind: "generation", name: generation }, message };
+  return { ...events[0], involvedObject: {}, message: `all nodes now balance ${named.join(", ")}${last} over the new endpoints or weights` };
 }

@@ -35,6 +35,8 @@ export interface Row {
   rate: number;
   age: number;
   idle: number;
+  /** Only a watch has told of it, at its very start, so its figures say nothing yet. */
+  isNew?: boolean;
   /** When this was so. */
   at: number;
   /** Why it was closed; such rows stay for a moment. */
@@ -68,7 +70,8 @@ export const FIRST_PAGE = 200;
 const NEXT_PAGE = 1000;
 /** Rows before the end of what is loaded at which more is loaded. */
 export const AHEAD = 60;
-const REFRESH_EVERY = 3_000;
+/** Also the time that a rate covers, in the list and on a session’s page. */
+export const REFRESH_EVERY = 3_000;
 const CLOSED_FOR = 4_000;
 const AFTER_FAILURE = 1_500;
 /** A watch also tells of sessions that were there before it; the next look at the page has them in their place. */
@@ -104,7 +107,7 @@ export function toRow(session: Session, at: number): Row {
 /** The rate between two looks at a session; the mean of its life if they are too close. */
 export function measured(before: Row | undefined, after: Row): Row {
   const elapsed = before ? (after.at - before.at) / 1000 : 0;
-  if (!before || elapsed < 0.5) return after;
+  if (!before || before.isNew || elapsed < 2) return after;
   const passed = after.received + (after.sent ?? 0) - before.received - (before.sent ?? 0);
   return { ...after, rate: Math.max(0, Math.round(passed / elapsed)) };
 }
@@ -328,15 +331,16 @@ export function applied(feed: Feed, events: WatchEvent<Session>[], sort: string,
   for (const { type, object } of events) {
     const name = object.metadata?.name ?? "";
     if (type === "DELETED") ended.set(name, object);
-    else if (type === "ADDED" && (object.status?.ageSeconds ?? 0) <= YOUNG_SECONDS) opened.set(name, toRow(object, now));
+    else if (type === "ADDED" && (object.status?.ageSeconds ?? 0) <= YOUNG_SECONDS) opened.set(name, { ...toRow(object, now), isNew: true });
   }
   const rows: Row[] = [];
   for (const row of feed.rows) {
+    const connected = opened.get(row.name);
     opened.delete(row.name);
     const last = ended.get(row.name);
     if (row.closed !== undefined) {
       if (now - row.at < CLOSED_FOR) rows.push(row);
-    } else if (!last) rows.push(row);
+    } else if (!last) rows.push(connected && ["Greeting", "Connecting"].includes(row.state) ? connected : row);
     // Many come and go within a second: they are counted, and would hide those that somebody looks for.
     else if (last.status?.ageSeconds !== 0) rows.push({ ...toRow(last, now), closed: last.status?.closeReason ?? "closed" });
   }

@@ -5,7 +5,7 @@ describe("filters", () => {
   it.each([
     ["", "", true],
     ["10.0.0.7", "spec.client=10.0.0.7", true],
-    ["10.0.0.7:4711", "spec.client=10.0.0.7:4711", true],
+    ["10.0.0.7:4711", "address=10.0.0.7:4711", true],
     ["10.0.", "spec.client=10.0.0.0/16", true],
     ["client=10.0.0.0/8 node!=node-1", "spec.client=10.0.0.0/8,spec.node!=node-1", true],
     ["route=shop/web, age>5m", "spec.route=shop/web,age>5m", false],
@@ -34,4 +34,12 @@ describe("networks", () => {
 
 it("takes the table's label for how an endpoint was chosen, and the API's name", () => {
   expect(["why=hash", "why=table"].map((text) => parseFilter(text).fieldSelector)).toEqual(["status.choice.reason=table", "status.choice.reason=table"]);
+});
+
+describe("what a server has logged", () => {
+  it("is compared with the client and the source", () => {
+    const selectors = ["192.0.2.100:45349", ":45349", "[fd00::1]:45349", "fd00::1", "::1"].map((text) => parseFilter(text).fieldSelector);
+    expect(selectors).toEqual(["address=192.0.2.100:45349", "address=:45349", "address=[fd00::1]:45349", "spec.client=fd00::1", "spec.client=::1"]);
+    expect(parseFilter("survives=no port=5432")).toEqual({ fieldSelector: "status.survival.survives=false,spec.port=5432", watchable: false });
+  });
 });

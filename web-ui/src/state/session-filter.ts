@@ -5,6 +5,10 @@ import { CHOICES } from "./session-words";
 const FIELDS: Record<string, string> = {
   client: "spec.client",
   endpoint: "spec.endpoint",
+  source: "status.sourceAddress",
+  address: "address",
+  port: "spec.port",
+  survives: "status.survival.survives",
   node: "spec.node",
   route: "spec.route",
   gateway: "spec.listener.gateway",
@@ -18,7 +22,9 @@ const FIELDS: Record<string, string> = {
 
 /** Fields that change while a session lives: they can only be compared, and no watch can select by them. */
 const MEASURED = ["age", "idle", "bytes"];
-const CHANGING = [...MEASURED, "state"];
+const CHANGING = [...MEASURED, "state", "survives"];
+const ADDRESSES = ["client", "endpoint", "source", "address"];
+const ANSWERS: Record<string, string | undefined> = { yes: "true", no: "false" };
 
 export const FILTER_WORDS = [...Object.keys(FIELDS), ...MEASURED];
 
@@ -30,7 +36,8 @@ export interface SessionFilter {
   fault?: string;
 }
 
-/** `client=10.0.0.0/8 node!=a age>5m`; an address alone, also the beginning of one, is a client's. */
+/** `client=10.0.0.0/8 node!=a age>5m`; an address alone, also the beginning of one, is a client's. With a port it may come from a
+ * server's log, so it is also compared with the source. */
 export function parseFilter(text: string): SessionFilter {
   const terms: string[] = [];
   let watchable = true;
@@ -39,7 +46,7 @@ export function parseFilter(text: string): SessionFilter {
     if (!match) {
       const client = asNetwork(word);
       if (!client) return { fieldSelector: "", watchable, fault: `“${word}” is not an IP address or CIDR; prefix it with a field, such as route=${word}` };
-      terms.push(`spec.client=${client}`);
+      terms.push(`${/^(\[.*\]|[\d.]*):\d+$/.test(client) ? "address" : "spec.client"}=${client}`);
       continue;
     }
     const name = (match[1] ?? "").toLowerCase();
@@ -53,7 +60,7 @@ export function parseFilter(text: string): SessionFilter {
     const field = measured ? name : FIELDS[name];
     if (!field) return { fieldSelector: "", watchable, fault: `“${name}” is not a filter field; use one of ${FILTER_WORDS.join(", ")}` };
     if (!measured && operator.match(/[<>]/)) return { fieldSelector: "", watchable, fault: `${name} takes = or !=` };
-    const meant = name === "client" || name === "endpoint" ? (asNetwork(value) ?? value) : name === "why" ? choiceOf(value) : value;
+    const meant = ADDRESSES.includes(name) ? (asNetwork(value) ?? value) : name === "why" ? choiceOf(value) : name === "survives" ? (ANSWERS[value] ?? value) : value;
     terms.push(`${field}${operator}${meant.replace(/[\\,=]/g, "\\$&")}`);
   }
   return { fieldSelector: terms.join(","), watchable };

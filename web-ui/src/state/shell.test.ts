@@ -9,8 +9,8 @@ describe("a text in a command", () => {
     }
   });
 
-  it("reaches kubectl as the name of one object, and has nothing that a terminal acts on", () => {
-    const argumentsOf = (command: string) => execFileSync("bash", ["-c", `kubectl() { printf '%s\\0' "$@"; }; ${command}`], { encoding: "utf8" }).split("\0").slice(0, -1);
+  it("reaches the program as the name of one object, and has nothing that a terminal acts on", () => {
+    const argumentsOf = (command: string) => execFileSync("bash", ["-c", `guideway() { printf '%s\\0' "$@"; }; ${command}`], { encoding: "utf8" }).split("\0").slice(0, -1);
     for (const name of ["web", "old;uname;true", "$(uname)", "a b", "~", "a\u0003\u001b[201~\nuname\u202e"]) {
       const command = onObject("delete", "roles", name, name);
       expect(command).toMatch(/^[ -~]*$/);

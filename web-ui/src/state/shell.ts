@@ -14,10 +14,14 @@ export const word = (text: string): string => (/^[\w./:@][\w./:@,=-]*$/.test(tex
 /** The flag for one namespace, or for all. */
 export const scope = (namespace: string | undefined): string => (namespace ? `-n ${word(namespace)}` : "-A");
 
-/** A kubectl command on one object. A name such as `--all` goes last, behind `--`, where it cannot be a flag. */
-export function onObject(verb: string, resource: string, name: string, namespace?: string, flags = ""): string {
-  const rest = `${namespace ? ` ${scope(namespace)}` : ""}${flags ? ` ${flags}` : ""}`;
-  return name.startsWith("-") ? `kubectl ${verb} ${resource}${rest} -- ${word(name)}` : `kubectl ${verb} ${resource} ${word(name)}${rest}`;
+/** The same for commands that take all namespaces by default, with the space before it. */
+export const within = (namespace: string | undefined): string => (namespace ? ` ${scope(namespace)}` : "");
+
+/** A command on one object. A name such as `--all` goes last, behind `--`, where it cannot be a flag. */
+export function onObject(verb: "get" | "delete" | "patch", resource: string, name: string, namespace?: string, flags = ""): string {
+  const start = `${verb === "patch" ? "kubectl" : "guideway"} ${verb} ${resource}`;
+  const rest = `${within(namespace)}${flags ? ` ${flags}` : ""}`;
+  return name.startsWith("-") ? `${start}${rest} -- ${word(name)}` : `${start} ${word(name)}${rest}`;
 }
 
 /** A YAML string on one line, for a quoted here-document. */

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 import type { TrafficStats } from "../api/types";
 import { closedSelector } from "./closed-filter";
-import { byValue, chartData, groupByRoute, nameOf, problemsFirst, sessionsBehind } from "./stats-table";
+import { byValue, chartData, groupByRoute, nameOf, problemsFirst, sessionsBehind, isSlow } from "./stats-table";
 
 function stats(route: string, { endpoint = "", protocol = "TCP", state = "Up", recent = 0, errors = 0 } = {}): TrafficStats {
   const spec = { scope: endpoint ? "Endpoint" : "Route", route, protocol, ...(endpoint ? { endpoint } : {}) };
@@ -35,5 +35,12 @@ describe("the statistics table", () => {
     expect(chartData(history, ["sessions", "activeSessions"])).toEqual([[90, 100], [0.5, 2], [3, 4]]);
     expect(chartData({ ...history, sessions: [0, 0], incompleteSteps: 1 }, ["sessions"])[1]).toEqual([null, 0]);
     expect(chartData(undefined, ["errors"])).toEqual([[], []]);
+  });
+});
+
+describe("a slow endpoint", () => {
+  it("is far slower than the median of the others", () => {
+    expect([isSlow(90_000, [2_000]), isSlow(90_000, [2_000, 80_000, 3_000])]).toEqual([true, true]);
+    expect([isSlow(900, [100]), isSlow(90_000, [40_000]), isSlow(90_000, [undefined]), isSlow(undefined, [1])]).toEqual([false, false, false, false]);
   });
 });

@@ -39,6 +39,18 @@ export const byName: Order = (one, other) => NAMES.compare(nameOf(one), nameOf(o
 
 export const problemsFirst: Order = (one, other) => severity(other) - severity(one) || recentErrors(other) - recentErrors(one);
 
+const traffic = ({ status }: TrafficStats): number => (status?.total?.rates?.sessions ?? 0) + (status?.total?.activeSessions ?? 0);
+
+/** Problems first, then the most sessions, new and open, and then the most bytes. */
+export const busiestAfterProblems: Order = (one, other) => problemsFirst(one, other) || traffic(other) - traffic(one) || throughput(other) - throughput(one);
+
+/** Whether an endpoint takes at least three times as long as the median of the others, and 10 ms more. Times are in microseconds. */
+export function isSlow(own: number | undefined, others: (number | undefined)[]): boolean {
+  const times = others.filter((time) => time !== undefined).sort((one, other) => one - other);
+  const median = times[Math.floor((times.length - 1) / 2)];
+  return own !== undefined && median !== undefined && own >= 3 * median && own - median >= 10_000;
+}
+
 /** Largest first; an absent value is the smallest. */
 export function byValue(value: (total: Counters) => number | undefined): Order {
   const of = ({ status }: TrafficStats) => (status?.total && value(status.total)) ?? -1;
