@@ -16,6 +16,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
+	confv1 "sigs.k8s.io/gateway-api/conformance/apis/v1"
 	"sigs.k8s.io/gateway-api/conformance/tests"
 	"sigs.k8s.io/gateway-api/conformance/utils/suite"
 	"sigs.k8s.io/yaml"
@@ -79,15 +80,41 @@ func conform(t *testing.T, settings suite.ConformanceOptions) {
 	conformance, err := suite.NewConformanceTestSuite(settings)
 	must(t, err)
 	conformance.Setup(t, cases)
+	// The suite has its results only after its own cleanup, which runs before this one.
+	t.Cleanup(func() { writeReport(t, conformance) })
 	must(t, conformance.Run(t, cases))
+}
+
+func writeReport(t *testing.T, conformance *suite.ConformanceTestSuite) {
+	t.Helper()
 	result, err := conformance.Report()
 	must(t, err)
+	markPartial(result)
 	content, err := yaml.Marshal(result)
 	must(t, err)
 	t.Logf("conformance report:\n%s", content)
 	if *report != "" && *only == "" {
 		name := fmt.Sprintf("%s-%s-%s-report.yaml", result.GatewayAPIChannel, *version, result.Mode)
 		must(t, os.WriteFile(filepath.Join(*report, name), content, 0o644))
+	}
+}
+
+// markPartial withdraws the result "success", which upstream's rules keep for a suite whose objects are not rewritten.
+func markPartial(result *confv1.ConformanceReport) {
+	for index := range result.ProfileReports {
+		profile := &result.ProfileReports[index]
+		statuses := []*confv1.Status{&profile.Core}
+		if profile.Extended != nil {
+			statuses = append(statuses, &profile.Extended.Status)
+		}
+		for _, status := range statuses {
+			if status.Result == confv1.Success {
+				status.Result = confv1.Partial
+			}
+		}
+		profile.Summary = fmt.Sprintf(
+			"%d core tests passed and %d failed. The result is partial because the harness rewrites HTTP and HTTPS listeners to layer 4.",
+			profile.Core.Passed, profile.Core.Failed)
 	}
 }
 

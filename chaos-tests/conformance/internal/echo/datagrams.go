@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"net"
 
-	"sigs.k8s.io/gateway-api/conformance/echo-basic/udpechoserver"
+	"sigs.k8s.io/gateway-api-conformance-images/echo-basic/udpechoserver"
 )
 
 // largestDatagram is the most that UDP can carry.

@@ -8,7 +8,7 @@ import (
 	"net"
 	"time"
 
-	"sigs.k8s.io/gateway-api/conformance/echo-basic/tcpserver"
+	"sigs.k8s.io/gateway-api-conformance-images/echo-basic/tcpserver"
 )
 
 // longestSession bounds a session of a client that forgot to close: the suite's clients are done in seconds.

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"sigs.k8s.io/gateway-api/conformance/echo-basic/tcpserver"
-	"sigs.k8s.io/gateway-api/conformance/echo-basic/udpechoserver"
+	"sigs.k8s.io/gateway-api-conformance-images/echo-basic/tcpserver"
+	"sigs.k8s.io/gateway-api-conformance-images/echo-basic/udpechoserver"
 )
 
 // pods counts the pods of this process, each of which has an address of its own.

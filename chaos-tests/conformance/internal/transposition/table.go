@@ -67,6 +67,10 @@ var Table = []Row{
 			"is one TLSRoute on two TLS listeners; a TLSRoute must name its hostnames, and this one covers both.",
 	},
 	{
+		Test: "GatewayPreserveForeignConditions", HTTP: Passthrough, HTTPS: Terminate,
+		Reason: "The test gives its listener a hostname later, which a TCP listener cannot have.",
+	},
+	{
 		Test: "GatewayStaticAddresses", HTTP: ByHostname, HTTPS: Terminate, OneNode: true,
 		Reason: "Every node binds the addresses a Gateway asks for. On one machine only one process can hold an address and " +
 			"port, so this test has a cluster of one node. The unusable address is one on which another process listens.",
