@@ -73,7 +73,7 @@ pub(crate) enum Computed {
     ChangeSet,
     /// A service's objects as one.
     ExposedService,
-    /// What is wrong.
+    /// One entry of the list of problems.
     Problem,
     /// The configuration history.
     Revision,

@@ -52,7 +52,7 @@ pub enum Error {
     Proxy {
         /// Its host and port.
         proxy: String,
-        /// What it did.
+        /// A description of the failure.
         problem: String,
     },
     /// The TLS handshake failed.

@@ -2,7 +2,7 @@
 
 use crate::{Forwarding, Service};
 
-/// What a server needs from its service.
+/// The setting that a server needs in its service.
 #[derive(Clone, Copy)]
 enum Need {
     /// The clients' own addresses and ports.

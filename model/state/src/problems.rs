@@ -46,9 +46,9 @@ pub struct Entry {
     pub name: String,
     /// In CamelCase, like the reason of a condition.
     pub reason: String,
-    /// What is wrong.
+    /// The cause.
     pub cause: String,
-    /// What to do about it.
+    /// The remedy.
     pub remedy: String,
     /// How bad it is.
     pub severity: Severity,

@@ -6021,7 +6021,7 @@ export interface components {
             kind?: string;
             /** @description Standard object metadata. */
             metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
-            /** @description What has the problem. */
+            /** @description The affected object. */
             object?: {
                 /** @description A stored kind, or Cluster, Node, Listener or Endpoint. */
                 kind?: string;
@@ -6032,9 +6032,9 @@ export interface components {
             };
             /** @description Machine-readable reason, in CamelCase. */
             reason?: string;
-            /** @description What is wrong. */
+            /** @description The cause. */
             cause?: string;
-            /** @description What to do about it. */
+            /** @description The remedy. */
             remedy?: string;
             /**
              * @description Critical if a route serves no client or the cluster accepts no change; Error if some clients fail, or would at the next failure; Warning if clients are served but something needs repair; Info for a drain.

@@ -20,7 +20,7 @@ pub(super) static EXPOSED_SERVICE: &[Column] = &[
 
 pub(super) static PROBLEM: &[Column] = &[
     column("Severity", "How bad it is.", |object| text(object, "/severity")),
-    column("Object", "What has the problem.", |object| {
+    column("Object", "The affected object.", |object| {
         let parts = ["kind", "name"].map(|field| object["object"][field].as_str().unwrap_or_default());
         Value::from(parts.join(" ").trim_end())
     }),
@@ -28,5 +28,5 @@ pub(super) static PROBLEM: &[Column] = &[
     column("Age", "Time since it began.", |object| {
         since(object, "/since", "<unknown>")
     }),
-    column("Cause", "What is wrong.", |object| text(object, "/cause")),
+    column("Cause", "The cause.", |object| text(object, "/cause")),
 ];

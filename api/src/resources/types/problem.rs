@@ -8,13 +8,13 @@ use serde::Serialize;
 /// Something that is wrong now. `guideway status` and the dashboard show this list.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct ProblemBody {
-    /// What has the problem.
+    /// The affected object.
     pub(crate) object: ProblemObject,
     /// Machine-readable reason, in CamelCase.
     pub(crate) reason: String,
-    /// What is wrong.
+    /// The cause.
     pub(crate) cause: String,
-    /// What to do about it.
+    /// The remedy.
     pub(crate) remedy: String,
     /// Critical if a route serves no client or the cluster accepts no change; Error if some clients fail, or would at the next failure;
     /// Warning if clients are served but something needs repair; Info for a drain.
@@ -27,7 +27,7 @@ pub(crate) struct ProblemBody {
     pub(crate) revision: Option<u64>,
 }
 
-/// What has a problem.
+/// The object that a problem affects.
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct ProblemObject {
     /// A stored kind, or Cluster, Node, Listener or Endpoint.
