@@ -181,6 +181,9 @@ impl Flows {
         let Some(key) = self.state.listeners.key(index) else {
             return;
         };
+        if ring.is_some() {
+            return self.driver.mark_active(&mut self.state, key);
+        }
         for _ in 0..BATCHES {
             let Some(listener) = self.state.listeners.get(key) else {
                 return;
@@ -382,12 +385,13 @@ impl Flows {
         self.sweep.is_some()
     }
 
-    /// Whether the worker must wait in the ring, because UDP sockets are registered there.
-    pub(crate) fn waits_in_ring(&self, reactor: &Reactor) -> bool {
-        !(self.state.listeners.is_empty()
-            && self.state.records.is_empty()
-            && self.driver.sockets() == 0
-            && reactor.pending.is_empty())
+    /// Whether the worker must wait in the ring for the sake of UDP.
+    pub(crate) fn waits_in_ring(&self, reactor: &mut Reactor) -> bool {
+        self.has_traffic(reactor) || self.driver.needs_ring() || !reactor.ring.is_empty()
+    }
+
+    fn has_traffic(&self, reactor: &Reactor) -> bool {
+        self.descriptors() > 0 || !reactor.pending.is_empty()
     }
 
     /// Whether a multishot receive has ended and must be resubmitted.
@@ -398,6 +402,9 @@ impl Flows {
     /// Cleans up after the worker has submitted the ring's queue.
     pub(crate) fn after_submit(&mut self, ring: &mut Option<Reactor>) {
         self.driver.after_submit(&mut self.state, ring, true);
+        if ring.as_ref().is_some_and(|reactor| !self.has_traffic(reactor)) {
+            self.driver.mark_idle(&mut self.state);
+        }
     }
 
     pub(crate) fn listing(&self) -> Listing<'_> {

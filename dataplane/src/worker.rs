@@ -165,7 +165,7 @@ impl Worker {
     /// Waits for work and returns the ready epoll events.
     fn wait<'a>(&mut self, events: &'a mut [MaybeUninit<epoll::Event>; EVENTS]) -> &'a mut [epoll::Event] {
         let mut longest = self.longest_wait();
-        if self.ring.as_ref().is_some_and(|ring| self.flows.waits_in_ring(ring))
+        if self.ring.as_mut().is_some_and(|ring| self.flows.waits_in_ring(ring))
             || self.sessions.streams.waits_in_ring()
             || self.acceptors.waits_in_ring()
         {

@@ -18,6 +18,8 @@ use crate::io::sockets::tuning::Tuning;
 use crate::io::udp_socket::is_routable;
 
 const FLAGS: SocketFlags = SocketFlags::NONBLOCK.union(SocketFlags::CLOEXEC);
+/// Below this round-trip time a window is too small to cause the 4 ms of delay that end slow start, and pacing would only cost timers.
+const PACING_RTT: Duration = Duration::from_millis(4);
 
 /// How a listening socket is bound.
 #[derive(Clone, Copy, Debug)]
@@ -129,6 +131,21 @@ pub(crate) fn set_nodelay(socket: &OwnedFd) {
     sockopt::set_tcp_nodelay(socket, true).ok();
 }
 
+/// Spreads each window over the round trip if the peer is far away. CUBIC otherwise sends it in one burst, which fills a queue on the
+/// path, and HyStart takes that delay for congestion and ends slow start early. Any finite `SO_MAX_PACING_RATE` turns pacing on.
+pub(crate) fn pace_if_distant(socket: &OwnedFd) {
+    if tcp_info::min_rtt(socket) >= PACING_RTT {
+        // Fails only on a dead socket, which the next operation reports.
+        set_option(
+            socket,
+            libc::SOL_SOCKET,
+            libc::SO_MAX_PACING_RATE,
+            libc::c_ulong::MAX - 1,
+        )
+        .ok();
+    }
+}
+
 /// Prepares a socket to connect from `source`. The handshake's final ACK is delayed until [`acknowledge`], so that the
 /// first data can carry it. That saves a packet and a wake-up at the endpoint.
 pub(crate) fn prepare(socket: &OwnedFd, source: Option<IpAddr>) -> Result<(), Errno> {
@@ -227,8 +244,13 @@ fn set_bind_address_no_port(socket: &OwnedFd) -> Result<(), Errno> {
     set_option(socket, libc::IPPROTO_IP, libc::IP_BIND_ADDRESS_NO_PORT, 1)
 }
 
-/// Sets a socket option that rustix does not know.
-fn set_option(socket: &OwnedFd, level: libc::c_int, option: libc::c_int, value: libc::c_int) -> Result<(), Errno> {
+/// Sets an integer socket option that rustix does not know.
+fn set_option(
+    socket: &OwnedFd,
+    level: libc::c_int,
+    option: libc::c_int,
+    value: impl Copy + Into<i128>,
+) -> Result<(), Errno> {
     let length = libc::socklen_t::try_from(size_of_val(&value)).map_err(|_| Errno::INVAL)?;
     // SAFETY: the descriptor is open for the duration of the call, and the kernel reads `length` bytes from the
     // pointer, which points at a live integer of that size.

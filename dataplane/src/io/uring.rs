@@ -206,6 +206,11 @@ impl Ring {
         u32::try_from(self.io.submission().len()).unwrap_or(u32::MAX)
     }
 
+    /// Whether nothing waits to be submitted or reaped.
+    pub(crate) fn is_empty(&mut self) -> bool {
+        self.queued() == 0 && self.io.completion().is_empty()
+    }
+
     /// Drains the completion queue in order. Accept completions are kept for [`Ring::accepted`].
     pub(crate) fn reap(&mut self, taken: &mut Vec<Completion>) {
         for entry in self.io.completion() {

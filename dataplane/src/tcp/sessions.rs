@@ -344,8 +344,15 @@ impl Sessions {
     }
 
     /// Adds write interest on the client socket. This is done lazily, because every session would otherwise start with
-    /// a useless writable event.
+    /// a useless writable event. The session is likely to be a download from here on.
     pub(super) fn watch_writable(&mut self, key: Key) {
+        if let Some(record) = self
+            .records
+            .get(key)
+            .filter(|record| record.client.watched != Interest::ReadWrite)
+        {
+            sockets::pace_if_distant(&record.client.socket);
+        }
         self.watch(key, Interest::ReadWrite);
     }
 

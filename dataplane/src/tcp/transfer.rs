@@ -84,11 +84,17 @@ impl Transfer {
         let half = to.other().index();
         let pending = std::mem::take(&mut record.pending[half]);
         let received = record.stats.bytes[half];
+        let is_last = record.is_spliceable()
+            && record
+                .port(to.other())
+                .is_some_and(|from| from.ready.any(Ready::AT_END));
         let port = record.port(to)?;
         let (buffered, outcome) = match pending {
             Pending::Scratch(length) => {
                 port.before_send(length, received == length as u64);
-                let outcome = push(port, &self.scratch[..length]);
+                // The FIN follows at once, and goes out in the last segment. That saves a packet and a wake-up at the peer.
+                let flags = if is_last { SendFlags::MORE } else { SendFlags::empty() };
+                let outcome = push_with(port, &self.scratch[..length], flags);
                 let left = outcome.map_or(0, |sent| length - sent);
                 let buffered = (left > 0).then(|| self.keep(&record.stats.listener, length - left, length));
                 (buffered, outcome.map(|_| left))
@@ -267,10 +273,14 @@ pub(super) fn recv(port: &mut Port, buffer: &mut [u8]) -> RecvResult {
 
 /// Sends as much as possible; returns 0 if the socket is full.
 pub(super) fn push(port: &mut Port, bytes: &[u8]) -> Result<usize, Errno> {
+    push_with(port, bytes, SendFlags::empty())
+}
+
+fn push_with(port: &mut Port, bytes: &[u8], flags: SendFlags) -> Result<usize, Errno> {
     if !port.ready.any(Ready::WRITABLE) {
         return Ok(0);
     }
-    match retry(|| rustix::net::send(&port.socket, bytes, SendFlags::NOSIGNAL)) {
+    match retry(|| rustix::net::send(&port.socket, bytes, flags | SendFlags::NOSIGNAL)) {
         Ok(sent) => {
             if sent < bytes.len() {
                 port.ready.clear(Ready::WRITABLE);

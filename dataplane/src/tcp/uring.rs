@@ -31,6 +31,8 @@ use crate::tcp::sessions::Sessions;
 
 /// The number of events in a round at which batching pays off. A single message is cheaper by system calls.
 const BURST_EVENTS: usize = 4;
+/// The number of events in a round at which open sessions are promoted. They stay in the ring, where a lone message takes longer.
+const BUSY_EVENTS: usize = 12;
 /// Consecutive full buffers that indicate a bulk transfer.
 const BULK_RUN: u8 = 2;
 
@@ -137,7 +139,7 @@ impl Streams {
 
     /// Starts a round with this many ready sockets.
     pub(crate) fn begin_round(&mut self, events: usize) {
-        self.is_busy = self.is_burst(events);
+        self.is_busy = self.threshold.is_some() && events >= BUSY_EVENTS || self.always_uses_ring();
     }
 
     /// Whether this many events make a burst.

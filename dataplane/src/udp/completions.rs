@@ -44,6 +44,7 @@ impl Flows {
         let Some(listener) = self.state.listeners.key(index) else {
             return;
         };
+        self.driver.mark_active(&mut self.state, listener);
         if !completion.more {
             self.driver.ended.push(Token::UdpListener(index));
         }

@@ -4,6 +4,9 @@
 //! resulting sends are submitted with one call, which also fetches the next batch; only then are the batch's buffers
 //! recycled.
 //!
+//! A worker without flows waits in epoll, which costs its TCP sessions one system call less per wake-up. So an idle listener socket is
+//! in epoll too. The ring takes a datagram only when it is entered, and until then the socket is readable.
+//!
 //! A socket stays open until its receive has ended. Otherwise a queued send could go out on a new socket that reuses
 //! the file descriptor.
 
@@ -45,6 +48,8 @@ pub(super) struct Driver {
     closing: BTreeMap<u64, ClosingSocket>,
     /// Closed flows without a receive, kept until queued sends are submitted.
     unarmed: Vec<ClosingSocket>,
+    /// The listener sockets that only the ring watches, because they have had datagrams lately.
+    active: Vec<Key>,
     /// Scratch space for resends.
     batch: Messages,
     send_batch: SendBatch,
@@ -66,30 +71,58 @@ impl Driver {
             ended: Vec::new(),
             closing: BTreeMap::new(),
             unarmed: Vec::new(),
+            active: Vec::new(),
             batch: Messages::default(),
             send_batch: SendBatch::new(),
         }
     }
 
     /// Starts receiving on a listener socket.
-    pub(super) fn register_listener(
-        &mut self,
-        state: &mut UdpState,
-        ring: &mut Option<Reactor>,
-        listener: Key,
-        address: SocketAddr,
-    ) {
-        if ring.is_some() {
-            return self.arm_listener(state, ring, listener);
+    pub(super) fn register_listener(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>, listener: Key) {
+        self.arm_listener(state, ring, listener);
+        if !self.poll_listener(state, listener) && ring.is_some() {
+            self.mark_active(state, listener);
         }
-        let token = EventData::new_u64(Token::UdpListener(listener.index).encode());
-        let watched = state
-            .listeners
-            .get(listener)
-            .map(|listener| epoll::add(&*self.epoll, &listener.socket, token, EventFlags::IN));
-        if let Some(Err(errno)) = watched {
-            tracing::error!(%errno, %address, "failed to poll a UDP listener socket; its share of clients is not served");
+    }
+
+    /// Adds a listener socket to epoll; returns whether that worked.
+    fn poll_listener(&self, state: &UdpState, key: Key) -> bool {
+        let Some(listener) = state.listeners.get(key) else {
+            return true;
+        };
+        let token = EventData::new_u64(Token::UdpListener(key.index).encode());
+        let added = epoll::add(&*self.epoll, &listener.socket, token, EventFlags::IN);
+        if let (Err(errno), false) = (added, listener.is_active) {
+            let address = listener.address;
+            tracing::error!(%errno, %address, "failed to poll a UDP listener socket; without io_uring its share of clients is not served");
         }
+        added.is_ok()
+    }
+
+    /// Leaves a listener socket to the ring.
+    pub(super) fn mark_active(&mut self, state: &mut UdpState, key: Key) {
+        if let Some(listener) = state.listeners.get_mut(key)
+            && !std::mem::replace(&mut listener.is_active, true)
+        {
+            self.deregister(&listener.socket);
+            self.active.push(key);
+        }
+    }
+
+    /// Returns the active listener sockets to epoll.
+    pub(super) fn mark_idle(&mut self, state: &mut UdpState) {
+        for key in std::mem::take(&mut self.active) {
+            if !self.poll_listener(state, key) {
+                self.active.push(key);
+            } else if let Some(listener) = state.listeners.get_mut(key) {
+                listener.is_active = false;
+            }
+        }
+    }
+
+    /// Whether only a wait in the ring would go on with some socket.
+    pub(super) fn needs_ring(&self) -> bool {
+        !(self.active.is_empty() && self.ended.is_empty() && self.spent.is_empty())
     }
 
     /// Removes an exported socket from epoll. Closing it would not, while another process has it open.

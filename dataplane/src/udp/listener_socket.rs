@@ -32,6 +32,8 @@ pub(super) struct ListenerSocket {
     /// On a QUIC port it has no route, and counts the datagrams that match no listener.
     pub(super) listener_state: Rc<UdpListenerState>,
     pub(super) quic_port: Option<Rc<QuicPort>>,
+    /// Whether only the ring watches it.
+    pub(super) is_active: bool,
 }
 
 impl ListenerSocket {

@@ -72,10 +72,11 @@ impl Flows {
                 socket,
                 listener_state: Rc::clone(&listener_state),
                 quic_port: quic_port.clone(),
+                is_active: false,
             };
             listener.update_fragmentation();
             let listener = self.state.listeners.insert(listener);
-            self.driver.register_listener(&mut self.state, ring, listener, address);
+            self.driver.register_listener(&mut self.state, ring, listener);
         }
     }
 

@@ -66,11 +66,6 @@ impl Flows {
         self.driver.ended.clear();
         self.state.retries.take_pending();
         self.quiesce();
-        let unwatch = |socket: &OwnedFd| {
-            if !has_ring {
-                self.driver.deregister(socket);
-            }
-        };
         for index in 0..self.state.records.slots() {
             let Some(key) = self.state.records.key(index) else {
                 continue;
@@ -78,12 +73,14 @@ impl Flows {
 
             if let Some(record) = self.state.records.remove(key) {
                 self.forget(&record);
-                unwatch(&record.socket);
+                if !has_ring {
+                    self.driver.deregister(&record.socket);
+                }
             }
         }
         let listeners = std::mem::take(&mut self.state.listeners);
         for listener in (0..listeners.slots()).filter_map(|index| listeners.tenant(index)) {
-            unwatch(&listener.socket);
+            self.driver.deregister(&listener.socket);
         }
     }
 
