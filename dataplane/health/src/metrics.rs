@@ -7,7 +7,7 @@ use guideway_plan::fair;
 use guideway_plan::health::CheckTarget;
 use metrics::{Counter, Gauge};
 
-use crate::core::schedule::Found;
+use crate::core::schedule::{Found, Turn};
 
 /// A metric's name, type and description.
 #[derive(Clone, Copy, Debug)]
@@ -145,13 +145,19 @@ impl Metrics {
         self.in_flight.set(count(in_flight));
     }
 
-    pub(crate) fn probed(&self, watched: &CheckTarget, outcome: &Found) {
-        let result = match outcome {
-            Found::Passed => "passed",
-            Found::Failed(_) | Found::Unreachable(_) => "failed",
-            Found::Nothing(_) => "not_sent",
+    pub(crate) fn probed(&self, probes: &[(Turn, Found)]) {
+        let labels = |(probe, found): &(Turn, Found)| {
+            let result = match found {
+                Found::Passed => "passed",
+                Found::Failed(_) | Found::Unreachable(_) => "failed",
+                Found::Nothing(_) => "not_sent",
+            };
+            (probe.watched.check.probe.as_str(), result)
         };
-        metrics::counter!(CHECKS.name, "type" => watched.check.probe.as_str(), "result" => result).increment(1);
+        for alike in probes.chunk_by(|one, other| labels(one) == labels(other)) {
+            let (check, result) = labels(&alike[0]);
+            metrics::counter!(CHECKS.name, "type" => check, "result" => result).increment(alike.len() as u64);
+        }
     }
 
     /// Updates the gauges from the full set of locally down endpoints.

@@ -2,6 +2,7 @@
 
 mod datagram;
 mod grpc;
+pub(crate) mod handshakes;
 mod http;
 mod mysql;
 mod ntp;
@@ -111,6 +112,14 @@ enum Failure {
 }
 
 impl Failure {
+    /// A lack of local ports is not the endpoint's fault.
+    fn of_connect(target: SocketAddr, source: io::Error) -> Failure {
+        match source.kind() {
+            io::ErrorKind::AddrNotAvailable | io::ErrorKind::AddrInUse => Failure::Local { target, source },
+            _ => Failure::Connect { target, source },
+        }
+    }
+
     /// Converts to a probe result. Local errors do not count against the endpoint.
     fn into_result(self) -> Found {
         match &self {
@@ -270,7 +279,7 @@ async fn run(cx: Context<'_>) -> Result<(), Failure> {
                 // A server that reads a FIN before the reset logs no error. It may have closed first.
                 stream.shutdown().await.ok();
             }
-            sockets.release(stream, target);
+            sockets.release_stream(stream, target);
             Ok(())
         }
     }
@@ -319,7 +328,7 @@ impl Context<'_> {
     async fn connect(self, server_sends_first: bool) -> Result<TcpStream, Failure> {
         let target = self.target;
         let local = |source| Failure::Local { target, source };
-        let socket = self.sockets.for_target(target).map_err(local)?;
+        let socket = TcpSocket::from_std_stream(self.sockets.for_target(target).map_err(local)?);
         if !server_sends_first {
             // Delay the handshake's final ACK until the first data (tcp(7), `TCP_QUICKACK`). A connect-only probe resets
             // before that, so the server process never sees it.
@@ -331,10 +340,7 @@ impl Context<'_> {
             None => socket.connect(target).await,
         };
         self.connected.notify_one();
-        let mut stream = connected.map_err(|source| match source.kind() {
-            io::ErrorKind::AddrNotAvailable | io::ErrorKind::AddrInUse => Failure::Local { target, source },
-            _ => Failure::Connect { target, source },
-        })?;
+        let mut stream = connected.map_err(|source| Failure::of_connect(target, source))?;
         if let Some(version) = self.check.proxy {
             let header = proxy_header::for_stream(version, stream.local_addr().map_err(local)?, target);
             write(&mut stream, target, &header).await?;

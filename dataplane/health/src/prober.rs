@@ -1,6 +1,7 @@
 //! The task that sends probes.
 //!
-//! [`Prober::run`] spawns one task per probe, up to [`Config::at_once`]. Each owns a socket and ends within its check's
+//! [`Prober::run`] spawns one task per probe, up to [`Config::at_once`], except for TCP handshakes that complete at once. Each
+//! task owns a socket and ends within its check's
 //! timeout; aborting it only resets the connection and loses the result. Status queries briefly lock the shared
 //! schedule.
 
@@ -21,6 +22,7 @@ use self::tasks::Tasks;
 use crate::Credentials;
 use crate::core::schedule::{Finding, Found, Schedule, Turn};
 use crate::metrics::Metrics;
+use crate::probe::handshakes::{Handshake, is_only_handshake};
 use crate::probe::{self, Sockets, Sources};
 
 /// A probe that is sent this much after it was due is late.
@@ -28,6 +30,9 @@ const LATE: Duration = Duration::from_millis(100);
 
 /// Probes due within one tick are batched, because a wakeup costs as much as a probe.
 const TICK: Duration = Duration::from_millis(10);
+
+/// The most probes that are started without letting other tasks run, which takes about 2 ms.
+const BATCH: usize = 64;
 
 /// Prober configuration.
 #[derive(Clone, Copy, Debug)]
@@ -238,6 +243,11 @@ impl Prober {
                     tick = Instant::now();
                 }
                 let next = self.start_due(tick, &mut in_flight);
+                if next.is_some_and(|due| due <= tick) {
+                    tokio::task::yield_now().await;
+                    self.finish(in_flight.take_finished());
+                    continue;
+                }
                 let next = next.map_or(tick + Duration::from_secs(3600), |due| due.max(tick + TICK));
                 tokio::select! {
                     Some(done) = in_flight.finished() => self.finish(done),
@@ -248,18 +258,28 @@ impl Prober {
         })
     }
 
-    /// Starts the probes due at `tick`. Returns the next due time.
+    /// Starts a batch of the probes due at `tick`. Returns the next due time.
     fn start_due(&self, tick: Instant, in_flight: &mut Tasks<Found>) -> Option<Instant> {
         let now = Instant::now();
         let mut schedule = self.schedule();
         let uncounted = now.saturating_duration_since(*self.inner.counted_until());
         let mut started = Vec::new();
-        while schedule.next_due().is_some_and(|due| due <= tick) {
+        while started.len() < BATCH && schedule.next_due().is_some_and(|due| due <= tick) {
             started.extend(schedule.start(now));
         }
-        for probe in started.into_iter().filter(|probe| schedule.is_in_flight(probe)) {
+        started.retain(|probe| schedule.is_in_flight(probe));
+        drop(schedule);
+        let (mut handshakes, mut done) = (Vec::new(), Vec::new());
+        for probe in started {
             if probe.late > LATE && probe.late <= uncounted {
                 self.inner.metrics.late();
+            }
+            if is_only_handshake(&probe.watched.check) {
+                match Handshake::start(&probe.watched, &self.inner.sockets) {
+                    Ok(handshake) => handshakes.push((probe, handshake)),
+                    Err(found) => done.push((probe, found)),
+                }
+                continue;
             }
             let (inner, watched) = (Arc::clone(&self.inner), probe.watched.clone());
             in_flight.spawn(probe, async move {
@@ -272,6 +292,17 @@ impl Prober {
                 }
             });
         }
+        let are_established = Handshake::are_established(handshakes.iter().map(|(_, handshake)| handshake));
+        for ((probe, handshake), is_established) in handshakes.into_iter().zip(are_established) {
+            if is_established {
+                done.push((probe, handshake.pass(&self.inner.sockets)));
+            } else {
+                let inner = Arc::clone(&self.inner);
+                in_flight.spawn(probe, async move { handshake.finish(&inner.sockets).await });
+            }
+        }
+        self.finish(done);
+        let schedule = self.schedule();
         in_flight.abort_cancelled(&schedule);
         self.inner.metrics.stats(schedule.stats(), self.inner.sockets.pooled());
         schedule.next_due()
@@ -281,14 +312,15 @@ impl Prober {
         let now = Instant::now();
         let mut schedule = self.schedule();
         let mut changed = false;
+        self.inner.metrics.probed(&done);
         for (probe, result) in done {
-            self.inner.metrics.probed(&probe.watched, &result);
-            let was_unreachable = schedule.is_unreachable(&probe.watched);
+            // Only a failure changes this.
+            let was_unreachable = (result != Found::Passed).then(|| schedule.is_unreachable(&probe.watched));
             if schedule.finish(&probe, result, now) {
                 changed = true;
                 log(&probe.watched, schedule.local_health(&probe.watched));
             }
-            changed |= schedule.is_unreachable(&probe.watched) != was_unreachable;
+            changed |= was_unreachable.is_some_and(|was| was != schedule.is_unreachable(&probe.watched));
         }
         drop(schedule);
         if changed {

@@ -90,7 +90,7 @@ async fn connect_galera(cx: Context<'_>, settings: Option<&TlsProbe>) -> Result<
         let result = query_state(&mut stream, target, greeting.sequence_id, CAPABILITIES).await;
         return match cx.check.options.tls {
             Some(_) => Err(Failure::NoMySqlTls { target }),
-            None => result.inspect(|()| cx.sockets.release(stream, target)),
+            None => result.inspect(|()| cx.sockets.release_stream(stream, target)),
         };
     };
     let capabilities = CAPABILITIES | u32::from(CLIENT_SSL);

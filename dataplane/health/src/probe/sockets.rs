@@ -4,8 +4,9 @@
 use std::io;
 use std::net::{self, SocketAddr};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use tokio::net::{TcpSocket, TcpStream};
+use socket2::{Domain, Socket, Type};
 
 use super::Sources;
 
@@ -51,30 +52,33 @@ impl Sockets {
 
     /// Returns a socket that resets on close. Otherwise thousands of probes a second would each hold a port for a
     /// minute in `TIME_WAIT`.
-    pub(super) fn for_target(&self, target: SocketAddr) -> io::Result<TcpSocket> {
+    pub(super) fn for_target(&self, target: SocketAddr) -> io::Result<net::TcpStream> {
         if let Some(pooled) = family(target).and_then(|family| self.pool().sockets[family].pop()) {
-            return Ok(TcpSocket::from_std_stream(pooled));
+            return Ok(pooled);
         }
-        let socket = match target {
-            SocketAddr::V4(_) => TcpSocket::new_v4()?,
-            SocketAddr::V6(_) => TcpSocket::new_v6()?,
-        };
-        socket.set_zero_linger()?;
+        let socket = Socket::new(Domain::for_address(target), Type::STREAM.nonblocking(), None)?;
+        socket.set_linger(Some(Duration::ZERO))?;
         if let Some(from) = self.sources.for_target(target) {
-            socket.bind(SocketAddr::new(from, 0))?;
+            socket.bind(&SocketAddr::new(from, 0).into())?;
         }
-        Ok(socket)
+        Ok(socket.into())
     }
 
     /// Resets the connection and pools its socket, releasing its port and received data (connect(2), `AF_UNSPEC`).
-    pub(super) fn release(&self, stream: TcpStream, target: SocketAddr) {
+    pub(super) fn release(&self, socket: net::TcpStream, target: SocketAddr) {
         let mut pool = self.pool();
         if let Some(family) = family(target)
             && pool.sockets[family].len() < pool.capacity
-            && let Ok(socket) = stream.into_std()
             && rustix::net::connect_unspec(&socket).is_ok()
         {
             pool.sockets[family].push(socket);
+        }
+    }
+
+    /// [`Sockets::release`] for a socket that the runtime polls.
+    pub(super) fn release_stream(&self, stream: tokio::net::TcpStream, target: SocketAddr) {
+        if let Ok(socket) = stream.into_std() {
+            self.release(socket, target);
         }
     }
 
@@ -95,7 +99,7 @@ fn family(target: SocketAddr) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
     use super::*;
 
@@ -103,7 +107,7 @@ mod tests {
     async fn greeted(sockets: &Sockets, greeting: u8) -> (TcpStream, TcpStream, SocketAddr) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let target = listener.local_addr().expect("its address");
-        let socket = sockets.for_target(target).expect("a socket");
+        let socket = TcpSocket::from_std_stream(sockets.for_target(target).expect("a socket"));
         let probe = socket.connect(target).await.expect("a connection");
         let (mut server, _) = listener.accept().await.expect("its other end");
         server.write_u8(greeting).await.expect("the greeting is sent");
@@ -120,7 +124,7 @@ mod tests {
         });
         sockets.resize(ENDPOINTS_PER_SOCKET);
         let (probe, mut server, target) = greeted(&sockets, 1).await;
-        sockets.release(probe, target);
+        sockets.release_stream(probe, target);
         assert_eq!(sockets.pooled(), 1);
         let end = server.read_u8().await.expect_err("the connection is reset");
         assert_eq!(end.kind(), io::ErrorKind::ConnectionReset);
@@ -129,14 +133,12 @@ mod tests {
         assert_eq!(sockets.pooled(), 0);
         assert_eq!(probe.read_u8().await.expect("a byte"), 2);
         assert_eq!(server.peer_addr().expect("a peer").ip(), source);
-        sockets.release(probe, target);
+        sockets.release_stream(probe, target);
 
         let closed = TcpSocket::new_v4().expect("a socket");
         closed.bind(SocketAddr::new(target.ip(), 0)).expect("a port");
         let closed_address = closed.local_addr().expect("its address");
-        let refused = sockets
-            .for_target(closed_address)
-            .expect("a socket")
+        let refused = TcpSocket::from_std_stream(sockets.for_target(closed_address).expect("a socket"))
             .connect(closed_address)
             .await;
         assert_eq!(
@@ -150,7 +152,7 @@ mod tests {
         let sockets = Sockets::new(Sources::default());
         sockets.resize(ENDPOINTS_PER_SOCKET);
         for (probe, _, target) in [greeted(&sockets, 1).await, greeted(&sockets, 1).await] {
-            sockets.release(probe, target);
+            sockets.release_stream(probe, target);
         }
         assert_eq!(sockets.pooled(), 1);
         sockets.resize(0);

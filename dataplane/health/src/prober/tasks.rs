@@ -46,13 +46,22 @@ impl<T: Send + 'static> Tasks<T> {
     /// Waits for a task to end, and returns the results so far; `None` without tasks. Cancel safe.
     pub(super) async fn finished(&mut self) -> Option<Vec<(Turn, T)>> {
         let first = self.set.join_next().await?;
-        let ended = std::iter::once(first).chain(std::iter::from_fn(|| self.set.try_join_next()));
+        Some(self.results(Some(first)))
+    }
+
+    /// The results so far, without waiting.
+    pub(super) fn take_finished(&mut self) -> Vec<(Turn, T)> {
+        self.results(None)
+    }
+
+    fn results(&mut self, first: Option<Result<(u64, T), JoinError>>) -> Vec<(Turn, T)> {
+        let ended = first.into_iter().chain(std::iter::from_fn(|| self.set.try_join_next()));
         let results = ended.filter_map(|ended| match ended.map_err(JoinError::try_into_panic) {
             Ok((id, result)) => Some((self.probes.remove(&id)?.0, result)),
             // Its endpoint would never be probed again.
             Err(Ok(panic)) => std::panic::resume_unwind(panic),
             Err(Err(_aborted)) => None,
         });
-        Some(results.collect())
+        results.collect()
     }
 }
