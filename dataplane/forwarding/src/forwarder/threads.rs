@@ -130,9 +130,8 @@ impl Shared {
     fn with_reports<T>(&self, observer: &dyn Observer, work: impl FnOnce(&mut Engine) -> T) -> T {
         let mut engine = self.engine();
         let result = work(&mut engine);
-        let reports = engine
-            .running
-            .as_mut()
+        let reports = (engine.running.as_mut())
+            .filter(|running| !running.flows.reports.is_empty())
             .map(|running| std::mem::take(&mut running.flows.reports));
         let pin_moves = (engine.running.as_mut()).map(|running| std::mem::take(&mut running.flows.affinity_pins.moves));
         self.sessions.store(
@@ -140,8 +139,18 @@ impl Shared {
             Ordering::Relaxed,
         );
         drop(engine);
-        if let Some(reports) = reports.filter(|reports| !reports.is_empty()) {
+        if let Some(mut reports) = reports {
             observer.report(&reports);
+            // The buffer is used again, because growing a new one costs copies and page faults. The next census frees it.
+            reports.clear();
+            if let Some(running) = self
+                .engine()
+                .running
+                .as_mut()
+                .filter(|running| running.flows.reports.is_empty())
+            {
+                running.flows.reports = reports;
+            }
         }
         observer.move_pins(&pin_moves.unwrap_or_default());
         result

@@ -125,6 +125,7 @@ impl Engine {
         self.metrics.synchronized.set(synchronized as f64);
         (self.metrics.flows.iter().zip(sweep.counts)).for_each(|(gauge, count)| gauge.set(count));
         if let Some(census) = sweep.census.take() {
+            running.flows.reports.shrink_to_fit();
             self.metrics.ports_used.set(census.fullest(&running.program.sources));
             running.forget_routes(inputs, census.endpoints, sweep.is_full);
         }
