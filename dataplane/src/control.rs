@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use guideway_plan::Plan;
 use guideway_plan::node::{BindResult, Protocol, SocketKey};
+use guideway_plan::plan::PlanFilter;
 
 use crate::control::pin_scan::Scan;
 use crate::control::plane::{Observer, ShutdownReport};
@@ -29,8 +30,9 @@ use crate::control::watchdog::Watchdog;
 use crate::core::plan_change::PlanChange;
 use crate::core::time::Micros;
 use crate::io::sockets::tuning::Tuning;
-use crate::state::limits::clients;
+use crate::state::limits::{clients, cluster};
 use crate::state::{Shared, WorkerCommand, WorkerHandle, affinity};
+use crate::tls::credentials;
 
 /// How often heartbeats are checked and gauges updated.
 const TICK: Duration = Duration::from_secs(1);
@@ -45,6 +47,11 @@ pub(crate) struct Control {
     workers: Vec<JoinHandle<u64>>,
     watchdog: Watchdog,
     groups: BTreeMap<SocketKey, Group>,
+    /// Whether any of the groups has failed.
+    has_failures: bool,
+    filters: Filters,
+    /// Whether any plan so far had a port range.
+    has_had_ranges: bool,
     /// The listeners of the latest plan that get no socket, and count as bound.
     socketless: BTreeSet<SocketKey>,
     /// The result per socket group. Published results have one entry per port range.
@@ -66,6 +73,14 @@ pub(crate) struct Control {
     standby: Option<Standby>,
 }
 
+/// Each of these features gets only the listeners that use it.
+struct Filters {
+    tls: PlanFilter,
+    affinity: PlanFilter,
+    cluster_limits: PlanFilter,
+    port_ranges: PlanFilter,
+}
+
 /// A socket group of the current plan.
 #[derive(Debug)]
 enum Group {
@@ -81,6 +96,14 @@ impl Control {
             observer,
             workers,
             groups: BTreeMap::new(),
+            has_failures: false,
+            has_had_ranges: false,
+            filters: Filters {
+                tls: PlanFilter::new(credentials::are_used_by),
+                affinity: PlanFilter::new(affinity::is_used_by),
+                cluster_limits: PlanFilter::new(cluster::is_used_by),
+                port_ranges: PlanFilter::new(|listener| listener.port_range().is_some()),
+            },
             socketless: BTreeSet::new(),
             results: BTreeMap::new(),
             awaited: None,
@@ -99,7 +122,9 @@ impl Control {
         loop {
             let requests = self.shared.inbox.wait(self.wait_timeout());
             if let Some(plan) = requests.plan {
-                self.next = Some(port_ranges::expand(plan));
+                let has_ranges = !self.filters.port_ranges.apply(&plan).listeners.is_empty();
+                self.has_had_ranges |= has_ranges;
+                self.next = Some(if has_ranges { port_ranges::expand(plan) } else { plan });
             }
             if let Some(deadline) = requests.shutdown {
                 return self.shut_down(deadline);
@@ -128,22 +153,32 @@ impl Control {
         if self.has_scan_work() {
             return Duration::ZERO;
         }
-        let retries = self.groups.values().filter_map(|group| match group {
-            Group::Failed { retry_at, .. } => Some(*retry_at),
-            Group::Open(_) => None,
-        });
+        let retries = self.retries().map(|(_, retry_at, _)| retry_at);
         let next = retries.chain([self.ticked.after(TICK)]).min().unwrap_or_default();
         next.since(self.shared.clock.now())
+    }
+
+    /// The failed groups, each with the time of its next bind and the pause before it.
+    fn retries(&self) -> impl Iterator<Item = (SocketKey, Micros, Duration)> {
+        let groups = self.groups.iter().take_while(|_| self.has_failures);
+        groups.filter_map(|(key, group)| match group {
+            Group::Failed { retry_at, pause } => Some((*key, *retry_at, *pause)),
+            Group::Open(_) => None,
+        })
     }
 
     fn send_plan(&mut self) {
         let Some(plan) = self.next.take() else { return };
         self.scan = None;
-        self.shared.renew_credentials(&plan);
+        self.shared.renew_credentials(&self.filters.tls.apply(&plan));
         self.bar_ports(&plan);
-        self.shared.guards.fair_share.adopt(&plan);
-        self.shared.affinity.adopt(&plan);
-        self.shared.guards.cluster.adopt(&plan, &self.shared.schedulers);
+        self.shared
+            .guards
+            .fair_share
+            .adopt_change(self.current.as_deref(), &plan);
+        self.shared.affinity.adopt(&self.filters.affinity.apply(&plan));
+        let limited = self.filters.cluster_limits.apply(&plan);
+        self.shared.guards.cluster.adopt(&limited, &self.shared.schedulers);
         self.socketless = self.observer.listeners_without_socket();
         let mut change = PlanChange::between(self.current.as_deref(), Arc::clone(&plan));
         change.socketless.clone_from(&self.socketless);
@@ -159,8 +194,9 @@ impl Control {
 
     /// Keeps UDP flows off the ports of UDP listeners, before those are opened.
     fn bar_ports(&self, plan: &Plan) {
-        let keys = plan.listeners.iter().map(|listener| listener.socket);
-        let udp = keys.filter(|key| key.protocol == Protocol::Udp);
+        // UDP listeners come last in a plan.
+        let keys = plan.listeners.iter().rev().map(|listener| listener.socket);
+        let udp = keys.take_while(|key| key.protocol == Protocol::Udp);
         if self.shared.udp.ports.bar(&udp.map(|key| key.port).collect()) {
             capacity::announce_ports(&self.shared);
         }
@@ -185,7 +221,7 @@ impl Control {
             .ne(plan.listeners.iter().map(|listener| &listener.socket))
             || !self.socketless.is_empty()
             // The same sockets may form other ranges.
-            || before.iter().chain([&plan]).any(|plan| port_ranges::are_in(plan))
+            || (self.has_had_ranges && before.iter().chain([&plan]).any(|plan| port_ranges::are_in(plan)))
         {
             self.regroup(&plan);
         }
@@ -225,19 +261,12 @@ impl Control {
 
     fn retry_binds(&mut self) {
         let now = self.shared.clock.now();
-        let due: Vec<(SocketKey, Duration)> = self
-            .groups
-            .iter()
-            .filter_map(|(key, group)| match group {
-                Group::Failed { retry_at, pause } if *retry_at <= now => Some((*key, *pause)),
-                Group::Failed { .. } | Group::Open(_) => None,
-            })
-            .collect();
+        let due = Vec::from_iter(self.retries().filter(|(_, retry_at, _)| *retry_at <= now));
         if due.is_empty() {
             return;
         }
         let mut results = std::mem::take(&mut self.results);
-        for (key, pause) in due {
+        for (key, _, pause) in due {
             let result = self.open(key, (pause * 2).min(RETRY_LONGEST));
             results.insert(key, result);
         }
@@ -304,6 +333,7 @@ impl Control {
     }
 
     fn publish(&mut self, results: BTreeMap<SocketKey, BindResult>) {
+        self.has_failures = results.values().any(|result| *result != BindResult::Bound);
         self.results = results;
         let results = port_ranges::fold(self.awaited.as_deref().or(self.current.as_deref()), &self.results);
         self.shared.size();

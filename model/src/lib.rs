@@ -92,9 +92,9 @@ pub mod plan {
         AcceptLimit, Affinity, AffinityGroup, AffinityKind, Algorithm, Amplification, BackendSettings, BackendTls,
         Balancing, Certificate, Choice, ClientPrefix, ClientSettings, ClientTrust, ClusterGuard, DatagramBounds,
         EndpointPhase, Entry, GuardSettings, HostPattern, Keepalive, KeyKind, LimitScope, Listener, ListenerName,
-        ListenerService, NoChoice, OpaqueListener, Phase, Plan, Pool, PoolId, ProxyIn, ProxyOut, ProxyVersion, Rate,
-        Refusal, Replication, Roots, Route, SourceFilter, Specificity, Standby, TlsHandling, TlsListener,
-        TlsParameters, TlsPort, UdpSettings, Unmatched, Upstream, Why,
+        ListenerService, NoChoice, OpaqueListener, Phase, Plan, PlanFilter, Pool, PoolId, ProxyIn, ProxyOut,
+        ProxyVersion, Rate, Refusal, Replication, Roots, Route, SourceFilter, Specificity, Standby, TlsHandling,
+        TlsListener, TlsParameters, TlsPort, UdpSettings, Unmatched, Upstream, Why,
     };
     pub use guideway_state::plan::{compile, compile_on, compile_opened, compile_with};
 }

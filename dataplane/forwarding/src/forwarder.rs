@@ -20,7 +20,7 @@ use guideway_plan::diagnosis::{Finding, Subject};
 use guideway_plan::lease::WriterLeases;
 use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::pin::Pins;
-use guideway_plan::plan::{ListenerName, PoolId};
+use guideway_plan::plan::{ListenerName, PlanFilter, PoolId};
 use guideway_plan::session::{LocalSessionId, SessionDetail, SessionRow};
 use guideway_plan::{NodeId, Plan};
 use rustix::event::{EventfdFlags, eventfd};
@@ -37,6 +37,7 @@ use crate::stream;
 /// until there is a floating address or a forwarded listener. Dropping it removes the program from the interfaces.
 pub struct Forwarder {
     shared: Arc<Shared>,
+    filter: Mutex<PlanFilter>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -92,6 +93,7 @@ impl Forwarder {
         let (sweeper, surveyor) = (Arc::clone(&shared), Arc::clone(&shared));
         let mut forwarder = Forwarder {
             shared,
+            filter: Mutex::new(Services::filter()),
             threads: Vec::new(),
         };
         let thread = |name: &str| thread::Builder::new().name(name.to_owned());
@@ -112,9 +114,15 @@ impl Forwarder {
     /// Makes `plan` the plan, and blocks until the kernel has it. Returns the routes that ask for forwarding and do not get it, by socket
     /// and `namespace/name`. The proxy must refuse their sessions.
     pub fn apply(&self, plan: &Plan) -> BTreeSet<(SocketKey, String)> {
+        self.apply_shared(Arc::new(plan.clone()))
+    }
+
+    /// [`Forwarder::apply`] without a copy of the plan.
+    pub fn apply_shared(&self, plan: Arc<Plan>) -> BTreeSet<(SocketKey, String)> {
         let allows_handover = self.shared.engine().inputs.allows_listener_sources;
         let kernel_only = self.shared.engine().inputs.kernel_only.clone();
-        let services = Services::of(plan, allows_handover, &kernel_only);
+        let mut filter = self.filter.lock().unwrap_or_else(PoisonError::into_inner);
+        let services = Services::of(plan, &mut filter, allows_handover, &kernel_only);
         let mut refused: BTreeSet<_> = (services.refused.keys())
             .map(|(socket, subject)| (*socket, subject.route.clone()))
             .collect();

@@ -17,9 +17,6 @@ pub(super) fn are_in(plan: &Plan) -> bool {
 
 /// The plan with a listener for each port of each range. It stays ordered, because no other listener is inside a range.
 pub(super) fn expand(mut plan: Arc<Plan>) -> Arc<Plan> {
-    if !are_in(&plan) {
-        return plan;
-    }
     let listeners = &mut Arc::make_mut(&mut plan).listeners;
     for first in std::mem::take(listeners) {
         listeners.push(Arc::clone(&first));

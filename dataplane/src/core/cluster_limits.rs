@@ -30,6 +30,7 @@ use std::time::Duration;
 use guideway_plan::NodeId;
 use guideway_plan::plan::PoolId;
 
+pub(crate) use self::definitions::has_definitions;
 pub use self::definitions::{Definition, definitions};
 pub use self::limit::{Admission, Limit, Wait};
 pub use self::peers::LEASE;

@@ -10,7 +10,7 @@ use guideway_maglev::Seed;
 use guideway_plan::Plan;
 use guideway_plan::flow::FlowKey;
 use guideway_plan::pin::Pins;
-use guideway_plan::plan::{AffinityKind, Choice, NoChoice, Pool};
+use guideway_plan::plan::{AffinityKind, Choice, Listener, NoChoice, Pool, Route};
 
 use crate::core::affinity::upgrade::AffinityEntry;
 use crate::core::affinity::{Affinities, Lookup, Pools};
@@ -68,7 +68,7 @@ impl Affinity {
     /// Notes a plan's pools and their namespaces. The workers must get the plan only afterwards.
     pub(crate) fn adopt(&self, plan: &Plan) {
         let routes = plan.listeners.iter().flat_map(|listener| listener.service.routes());
-        let sticky = routes.filter(|route| matches!(route.pool.affinity.kind, AffinityKind::ClientIp { .. }));
+        let sticky = routes.filter(|route| is_sticky(route));
         let (pools, namespaces): (Pools, BTreeMap<_, _>) = sticky
             .map(|route| {
                 (
@@ -99,6 +99,15 @@ impl Affinity {
     fn shard(&self, slot: usize) -> MutexGuard<'_, Affinities> {
         self.shards[slot].lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn is_sticky(route: &Route) -> bool {
+    matches!(route.pool.affinity.kind, AffinityKind::ClientIp { .. })
+}
+
+/// Whether a listener has a route with client-IP affinity.
+pub(crate) fn is_used_by(listener: &Listener) -> bool {
+    listener.service.routes().into_iter().any(is_sticky)
 }
 
 /// Selects the first attempt by the client's pin or entry, or else by `select`, which gets the tables' choice.

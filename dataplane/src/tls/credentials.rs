@@ -10,7 +10,7 @@ use std::sync::Arc;
 use guideway_maglev::Seed;
 use guideway_plan::Plan;
 use guideway_plan::plan::{
-    BackendTls, Certificate, ClientSettings, Entry, ListenerService, Roots, Route, TlsHandling, TlsListener,
+    BackendTls, Certificate, ClientSettings, Entry, Listener, ListenerService, Roots, Route, TlsHandling, TlsListener,
 };
 use guideway_x509::ServerVerifier;
 use rustls::client::Resumption;
@@ -93,6 +93,15 @@ impl Default for Credentials {
             system: None,
         }
     }
+}
+
+/// Whether a listener may need certificates or trust.
+pub(crate) fn are_used_by(listener: &Listener) -> bool {
+    let ListenerService::Opaque(opaque) = &listener.service else {
+        return true;
+    };
+    let mut entries = opaque.route.iter().flat_map(|route| &route.pool.entries);
+    entries.any(|entry| matches!(entry, Entry::Endpoint { upstream, .. } if upstream.tls.is_some()))
 }
 
 impl Credentials {

@@ -205,7 +205,7 @@ impl Compilation<'_> {
         }
     }
 
-    /// Rebuilds all listeners, reusing unchanged TLS ports.
+    /// Rebuilds all listeners. Those that turn out unchanged stay shared with the previous plan.
     fn listeners(&mut self, before: &[Arc<Listener>]) -> Vec<Arc<Listener>> {
         let mut drafts = Drafts::of(self.state, self.state.index().claims.iter(), self.kept(), self.sealer);
         flow_quota::enforce(self.state, &mut drafts.listeners);
@@ -217,7 +217,8 @@ impl Compilation<'_> {
         let listeners = drafts.listeners.into_iter().map(|draft| {
             let index = before.binary_search_by(|listener| listener.socket.cmp(&draft.socket));
             let before = index.ok().and_then(|index| before.get(index));
-            Arc::new(self.finish(draft, before.map(Arc::as_ref)))
+            let listener = self.finish(draft, before.map(Arc::as_ref));
+            (before.filter(|before| ***before == listener)).map_or_else(|| Arc::new(listener), Arc::clone)
         });
         listeners.collect()
     }

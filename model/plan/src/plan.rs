@@ -1,6 +1,7 @@
 //! The data plane's configuration, compiled from the replicated state.
 
 mod choice;
+mod filter;
 pub(crate) mod pool;
 mod port_range;
 mod tls;
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::node::SocketKey;
 
 pub use self::choice::{Choice, KeyKind, NoChoice, Phase, Why};
+pub use self::filter::PlanFilter;
 #[doc(hidden)]
 #[deprecated(note = "use `EndpointPhase`")]
 pub use self::pool::EndpointPhase as Standing;
@@ -158,6 +160,10 @@ impl Plan {
     /// The listeners that are not pointer-equal to one in `other`: all changed ones, and possibly some unchanged. An
     /// endpoint change leaves other routes' listeners shared, and those are skipped without being read.
     pub fn unshared<'a>(&'a self, other: Option<&'a Plan>) -> impl Iterator<Item = &'a Listener> {
+        self.unshared_arcs(other).map(Arc::as_ref)
+    }
+
+    fn unshared_arcs<'a>(&'a self, other: Option<&'a Plan>) -> impl Iterator<Item = &'a Arc<Listener>> {
         let mut others = other.into_iter().flat_map(|other| &other.listeners).peekable();
         let is_unshared = move |own: &&Arc<Listener>| {
             while let Some(other) = others.next_if(|other| Arc::ptr_eq(own, other) || other.socket <= own.socket) {
@@ -167,7 +173,7 @@ impl Plan {
             }
             true
         };
-        self.listeners.iter().filter(is_unshared).map(Arc::as_ref)
+        self.listeners.iter().filter(is_unshared)
     }
 
     /// The number of tables that were built for this plan and not reused from `previous`.
@@ -214,6 +220,15 @@ impl Route {
 }
 
 impl ListenerService {
+    /// The Gateway API listeners that share this socket group.
+    pub fn names(&self) -> impl Iterator<Item = &ListenerName> {
+        let (opaque, tls) = match self {
+            ListenerService::Opaque(opaque) => (Some(&opaque.name), [].as_slice()),
+            ListenerService::Tls(port) => (None, port.listeners.as_slice()),
+        };
+        opaque.into_iter().chain(tls.iter().map(|tls| &tls.name))
+    }
+
     /// All routes that serve traffic on this socket group.
     pub fn routes(&self) -> Vec<&Route> {
         match self {

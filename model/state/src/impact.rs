@@ -8,7 +8,7 @@ use std::ops::AddAssign;
 
 use guideway_maglev::{Seed, Table, disruption};
 use guideway_plan::node::{NodeId, Protocol, SocketKey};
-use guideway_plan::plan::{EndpointPhase, Entry, KeyKind, ListenerName, ListenerService, Plan, Pool, PoolId};
+use guideway_plan::plan::{EndpointPhase, Entry, KeyKind, Listener, ListenerName, Plan, Pool, PoolId, Route};
 use guideway_plan::session::SessionRow;
 use serde::{Deserialize, Serialize};
 
@@ -80,23 +80,54 @@ pub struct PoolImpact {
 pub struct Comparison<'a> {
     before: &'a Plan,
     after: &'a Plan,
-    pools_after: BTreeMap<&'a PoolId, &'a Pool>,
-    /// The old plan's socket and pool, by listener and route `namespace/name`.
+    /// The old plan's socket and pool, by listener and route `namespace/name`. Unchanged listeners are left out.
     carried: BTreeMap<(&'a ListenerName, String), (SocketKey, &'a Pool)>,
-    listeners_after: BTreeSet<&'a ListenerName>,
+    successors: Successors<'a>,
     deadlines: Option<(Deadlines, NodeId)>,
+}
+
+/// The pools and names of some listeners of the old plan, as the new plan has them.
+struct Successors<'a> {
+    pools: BTreeMap<&'a PoolId, &'a Pool>,
+    listeners_gone: BTreeSet<&'a ListenerName>,
+}
+
+impl<'a> Successors<'a> {
+    /// Searches the changed listeners of `after` first, and the others only while something is missing.
+    fn find(old: &[&'a Listener], before: &'a Plan, after: &'a Plan) -> Successors<'a> {
+        let mut missing = BTreeSet::from_iter(served_routes(old).map(|(_, _, route)| &route.pool.id));
+        let mut listeners_gone = BTreeSet::from_iter(old.iter().flat_map(|listener| listener.service.names()));
+        let mut pools = BTreeMap::new();
+        for listener in (after.unshared(Some(before))).chain(after.listeners.iter().map(|listener| &**listener)) {
+            if missing.is_empty() && listeners_gone.is_empty() {
+                break;
+            }
+            for Route { pool, .. } in listener.service.routes() {
+                if missing.remove(&pool.id) {
+                    pools.insert(&pool.id, &**pool);
+                }
+            }
+            for name in listener.service.names() {
+                listeners_gone.remove(name);
+            }
+        }
+        Successors { pools, listeners_gone }
+    }
 }
 
 /// Compares the tables of two plans. Prepared tables count as active.
 pub fn impact(before: &Plan, after: &Plan) -> Impact {
-    let pools_after: BTreeMap<&PoolId, &Pool> = pools(after).map(|(_, pool)| (&pool.id, pool)).collect();
+    // A listener that both plans share may still have a prepared table.
+    let old = Vec::from_iter(before.unshared(before.prepared.is_none().then_some(after)));
+    let successors = Successors::find(&old, before, after);
     let mut impact = Impact::default();
     let mut seen = BTreeSet::new();
-    for (route, pool) in pools(before) {
+    for (_, _, Route { namespace, name, pool }) in served_routes(&old) {
+        let (route, pool) = (format!("{namespace}/{name}"), &**pool);
         if !seen.insert(&pool.id) {
             continue;
         }
-        match pools_after.get(&pool.id) {
+        match successors.pools.get(&pool.id) {
             Some(other) if std::ptr::eq(pool, *other) && pool.prepared.is_none() => {}
             Some(other) => impact.pools.extend(pool_impact(route, pool, other)),
             None => impact.routes_gone.push(route),
@@ -104,8 +135,7 @@ pub fn impact(before: &Plan, after: &Plan) -> Impact {
     }
     impact.pools.sort_by(|one, other| one.route.cmp(&other.route));
     impact.routes_gone.sort();
-    let (before, after) = (listeners(before), listeners(after));
-    impact.listeners_gone = before.difference(&after).map(|name| (*name).clone()).collect();
+    impact.listeners_gone = successors.listeners_gone.into_iter().cloned().collect();
     impact
 }
 
@@ -209,8 +239,8 @@ pub fn effect(
 impl<'a> Comparison<'a> {
     /// Indexes two plans for comparison.
     pub fn new(before: &'a Plan, after: &'a Plan) -> Comparison<'a> {
-        let mut carried = BTreeMap::new();
-        for (socket, listener, route) in served_routes(before) {
+        let (old, mut carried) = (Vec::from_iter(before.unshared(Some(after))), BTreeMap::new());
+        for (socket, listener, route) in served_routes(&old) {
             let name = format!("{}/{}", route.namespace, route.name);
             carried
                 .entry((listener, name))
@@ -219,11 +249,8 @@ impl<'a> Comparison<'a> {
         Comparison {
             before,
             after,
-            pools_after: served_routes(after)
-                .map(|(_, _, route)| (&route.pool.id, route.pool.as_ref()))
-                .collect(),
             carried,
-            listeners_after: listeners(after),
+            successors: Successors::find(&old, before, after),
             deadlines: None,
         }
     }
@@ -234,8 +261,8 @@ impl<'a> Comparison<'a> {
         self
     }
 
-    /// The effect on an active session under the old plan. A session is unaffected if it has no endpoint yet, or if its
-    /// route was removed earlier.
+    /// The effect on an active session under the old plan. A session is unaffected if it has no endpoint yet, if its
+    /// route was removed earlier, or if its listener does not change.
     pub fn effect(&self, row: &SessionRow) -> Effect {
         let closes = |(deadlines, node): &(Deadlines, NodeId)| deadlines.close(*node, row);
         match self.effect_of_plans(row) {
@@ -249,8 +276,8 @@ impl<'a> Comparison<'a> {
         let Some(((socket, before), endpoint)) = self.carried.get(&key).zip(row.endpoint) else {
             return Effect::Stays;
         };
-        let served = self.listeners_after.contains(row.listener.as_ref());
-        let after = self.pools_after.get(&before.id).copied().filter(|_| served);
+        let served = !self.successors.listeners_gone.contains(row.listener.as_ref());
+        let after = self.successors.pools.get(&before.id).copied().filter(|_| served);
         effect(before, after, self.after.seed, *socket, row.client, endpoint)
     }
 
@@ -307,23 +334,11 @@ fn endpoints(pool: &Pool) -> impl Iterator<Item = (SocketAddr, EndpointPhase)> {
 }
 
 /// Every route of every listener, with the listener's socket.
-fn served_routes(plan: &Plan) -> impl Iterator<Item = (SocketKey, &ListenerName, &guideway_plan::plan::Route)> {
-    plan.listeners.iter().flat_map(|listener| {
+fn served_routes<'a>(listeners: &[&'a Listener]) -> impl Iterator<Item = (SocketKey, &'a ListenerName, &'a Route)> {
+    listeners.iter().flat_map(|listener| {
         let found = listener.service.named_routes();
         found.into_iter().map(|(name, route)| (listener.socket, name, route))
     })
-}
-
-fn pools(plan: &Plan) -> impl Iterator<Item = (String, &Pool)> {
-    served_routes(plan).map(|(_, _, route)| (format!("{}/{}", route.namespace, route.name), route.pool.as_ref()))
-}
-
-fn listeners(plan: &Plan) -> BTreeSet<&ListenerName> {
-    let names = plan.listeners.iter().flat_map(|listener| match &listener.service {
-        ListenerService::Opaque(opaque) => vec![&opaque.name],
-        ListenerService::Tls(port) => port.listeners.iter().map(|listener| &listener.name).collect(),
-    });
-    names.collect()
 }
 
 #[cfg(test)]

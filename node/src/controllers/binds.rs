@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use guideway_consensus::Consensus;
-use guideway_model::node::{BindAddress, BindResult, SocketKey};
+use guideway_model::node::{BindResult, NodeRecord, SocketKey};
 use guideway_model::{Command, Incarnation, State};
 use tokio::sync::watch;
 
@@ -30,6 +30,14 @@ pub(crate) struct BindReporter {
     pub(crate) readiness: Readiness,
 }
 
+/// This node's bind results, with the addresses that the listeners name.
+struct Actual {
+    binds: BTreeMap<SocketKey, BindResult>,
+    addresses: BTreeSet<IpAddr>,
+    /// A record of this node that has the same results.
+    confirmed_by: Option<NodeRecord>,
+}
+
 impl BindReporter {
     /// Reports until `stop`.
     pub(crate) async fn run(mut self, mut stop: watch::Receiver<bool>) {
@@ -45,45 +53,61 @@ impl BindReporter {
         let mut locality = Locality::default();
         let mut ticks = tokio::time::interval(LOCALITY_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut actual = self.read_binds();
         loop {
-            self.changed.mark_unchanged();
-            self.binds.refused.mark_unchanged();
-            self.binds.not_forwarded.mark_unchanged();
             let state = applied.borrow_and_update().state.clone();
-            if let Some(command) = self.difference(&state, &mut locality) {
+            if let Some(command) = self.difference(&state, &mut actual, &mut locality) {
                 reporter.report(command).await;
+                actual = self.read_binds();
                 continue;
             }
             reporter.settled();
-            tokio::select! {
-                changed = self.changed.changed() => if changed.is_err() { return },
-                Ok(()) = self.binds.refused.changed() => {}
-                Ok(()) = self.binds.not_forwarded.changed() => {}
-                changed = applied.changed() => if changed.is_err() { return },
-                _ = ticks.tick(), if !locality.known.is_empty() => locality.known.clear(),
+            let have_binds_changed = tokio::select! {
+                changed = self.changed.changed() => if changed.is_err() { return } else { true },
+                Ok(()) = self.binds.refused.changed() => true,
+                Ok(()) = self.binds.not_forwarded.changed() => true,
+                changed = applied.changed() => if changed.is_err() { return } else { false },
+                _ = ticks.tick(), if !locality.known.is_empty() => {
+                    locality.known.clear();
+                    false
+                }
+            };
+            if have_binds_changed {
+                actual = self.read_binds();
             }
         }
     }
 
-    /// The next report. `None` until this incarnation is registered, because it would be refused.
-    fn difference(&self, state: &State, locality: &mut Locality) -> Option<Command> {
-        let (node, incarnation) = (self.consensus.node_id(), self.incarnation);
-        let actual = self.binds.all();
-        let failed = actual
+    /// Reads the bind results, and tells readiness of the failed ones.
+    fn read_binds(&mut self) -> Actual {
+        self.changed.mark_unchanged();
+        self.binds.refused.mark_unchanged();
+        self.binds.not_forwarded.mark_unchanged();
+        let binds = self.binds.all();
+        let failed = binds
             .iter()
             .filter(|(_, result)| matches!(result, BindResult::Failed(_)));
         if let Some(remark) = self.readiness.set_unbound(failed.map(|(socket, _)| *socket)) {
             crate::system::notify::status(&remark);
         }
+        let addresses = binds.keys().filter_map(|socket| socket.address.resolve(None)).collect();
+        Actual {
+            binds,
+            addresses,
+            confirmed_by: None,
+        }
+    }
+
+    /// The next report. `None` until this incarnation is registered, because it would be refused.
+    fn difference(&self, state: &State, actual: &mut Actual, locality: &mut Locality) -> Option<Command> {
+        let (node, incarnation) = (self.consensus.node_id(), self.incarnation);
         let record = state
             .node(node)
             .filter(|record| record.incarnation == Some(incarnation))?;
         // Before the binds, so that a Gateway whose address nobody has is not Programmed for a moment.
         if state.level() >= State::NONLOCAL_ADDRESSES {
-            let addresses = locality.nonlocal(actual.keys().filter(|socket| match socket.address {
-                BindAddress::Exactly(address) => !state.is_announced(address),
-                BindAddress::NodeDefault => false,
-            }));
+            let unannounced = (actual.addresses.iter().copied()).filter(|address| !state.is_announced(*address));
+            let addresses = locality.nonlocal(unannounced.collect());
             if addresses != *record.nonlocal_addresses {
                 return Some(Command::ReportNonlocal {
                     node,
@@ -92,7 +116,11 @@ impl BindReporter {
                 });
             }
         }
-        let binds = state.bind_report(node, &actual);
+        if (actual.confirmed_by.as_ref()).is_some_and(|known| known.binds.ptr_eq(&record.binds)) {
+            return None;
+        }
+        actual.confirmed_by = record.binds.iter().eq(&actual.binds).then(|| record.clone());
+        let binds = state.bind_report(node, &actual.binds);
         log_failures(&binds);
         (!binds.is_empty()).then_some(Command::ReportBinds {
             node,
@@ -110,13 +138,8 @@ struct Locality {
 }
 
 impl Locality {
-    /// The addresses of these sockets that are not local. One that cannot be looked up counts as local: no false alarm.
-    fn nonlocal<'a>(&mut self, sockets: impl Iterator<Item = &'a SocketKey>) -> BTreeSet<IpAddr> {
-        let addresses = sockets.filter_map(|socket| match socket.address {
-            BindAddress::Exactly(address) => Some(address),
-            BindAddress::NodeDefault => None,
-        });
-        let addresses: BTreeSet<IpAddr> = addresses.collect();
+    /// The addresses that are not local. One that cannot be looked up counts as local: no false alarm.
+    fn nonlocal(&mut self, addresses: BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
         let unknown: Vec<IpAddr> = addresses
             .iter()
             .filter(|address| !self.known.contains_key(address))

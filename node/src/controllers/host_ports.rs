@@ -7,15 +7,17 @@
 //! A floating address is not the host's. So a listener there is forwarded without a socket if the service is on the wildcard address,
 //! or has bound the floating address itself, as BIND does with every address that appears.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use guideway_forwarding::support;
 use guideway_model::node::{BindFailure, BindResult, SocketKey};
-use guideway_model::plan::{Listener, ListenerName, ListenerService, Route};
+use guideway_model::plan::{Listener, ListenerName, PlanFilter, Route};
 use guideway_model::state::Applied;
 use guideway_model::{Object, Plan, State};
 use guideway_system::private_file::write_private_bytes;
@@ -40,6 +42,8 @@ pub(crate) struct HostPorts {
     ports: BTreeMap<SocketKey, HostPort>,
     /// The listeners of the latest plan that only the kernel serves.
     pub(crate) kernel_only: BTreeSet<SocketKey>,
+    /// Keeps the listeners that the kernel could serve alone.
+    filter: PlanFilter,
     is_saved: bool,
     services: (Instant, HostServices),
 }
@@ -70,6 +74,9 @@ impl HostPorts {
             path,
             ports: ports.into_iter().collect(),
             kernel_only: BTreeSet::new(),
+            filter: PlanFilter::new(|listener| {
+                listener.port_range().is_none() && support::route_without_proxy(listener).is_some()
+            }),
             is_saved: true,
             services: (Instant::now(), HostServices::default()),
         }
@@ -78,7 +85,7 @@ impl HostPorts {
     /// Why the listener must not be bound.
     pub(crate) fn refusal(&mut self, listener: &Listener, applied: &Applied) -> Option<BindFailure> {
         let port = self.ports.get(&listener.socket)?;
-        if !port.is_current(applied) || !port.listeners.iter().eq(names(listener)) {
+        if !port.is_current(applied) || !port.listeners.iter().eq(listener.service.names()) {
             self.ports.remove(&listener.socket);
             self.is_saved = false;
             return None;
@@ -101,12 +108,13 @@ impl HostPorts {
     /// Selects the listeners that leave their port to a server of the host. Blocks.
     pub(crate) fn update_kernel_only(
         &mut self,
-        plan: &Plan,
+        plan: &Arc<Plan>,
         applied: &Applied,
-        binds: &BTreeMap<SocketKey, BindResult>,
+        binds: impl FnOnce() -> BTreeMap<SocketKey, BindResult>,
     ) {
+        let binds = LazyCell::new(binds);
         let (before, services) = (std::mem::take(&mut self.kernel_only), HostServices::default());
-        for listener in plan.listeners.iter().filter(|listener| listener.port_range().is_none()) {
+        for listener in &self.filter.apply(plan).listeners {
             let socket = listener.socket;
             let address = socket
                 .address
@@ -145,7 +153,7 @@ impl HostPorts {
     }
 
     fn insert(&mut self, listener: &Listener, [address, service]: [SocketAddr; 2], applied: &Applied) {
-        let listeners: Vec<ListenerName> = names(listener).cloned().collect();
+        let listeners: Vec<ListenerName> = listener.service.names().cloned().collect();
         let port = HostPort {
             address,
             service,
@@ -193,15 +201,6 @@ fn awaits_server(socket: SocketKey, route: &Route, services: &HostServices) -> b
     let mut local =
         endpoints.filter(|endpoint| endpoint.port() == socket.port && services.is_own_address(endpoint.ip()));
     local.any(|endpoint| services.on(socket.protocol, endpoint) != Some(endpoint))
-}
-
-/// The Gateway API listeners that share a socket.
-pub(crate) fn names(listener: &Listener) -> impl Iterator<Item = &ListenerName> {
-    let (opaque, tls) = match &listener.service {
-        ListenerService::Opaque(opaque) => (Some(&opaque.name), [].as_slice()),
-        ListenerService::Tls(port) => (None, port.listeners.as_slice()),
-    };
-    opaque.into_iter().chain(tls.iter().map(|tls| &tls.name))
 }
 
 /// The listeners' definitions, compared to detect a change. Routes and the other listeners of their Gateways are left out.

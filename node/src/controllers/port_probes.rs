@@ -11,7 +11,7 @@ use std::time::Duration;
 use guideway_consensus::Consensus;
 use guideway_dataplane::{DatagramProbe, PortProbe, PortState};
 use guideway_model::node::{BindAddress, BindResult, NodeRecord, Protocol};
-use guideway_model::plan::{Listener, ListenerName, ListenerService};
+use guideway_model::plan::{Listener, ListenerName};
 use guideway_model::serving::{is_forwarded_from_start, may_be_forwarded};
 use guideway_model::traffic::{Key, Stats, StatsQuery};
 use guideway_model::{NodeId, Plan, State};
@@ -154,11 +154,10 @@ fn listeners_of(
             return None;
         }
         let is_bound = record.binds.get(&listener.socket) == Some(&BindResult::Bound);
-        let names = match &listener.service {
-            _ if !is_bound || address.is_loopback() || is_forwarded_from_start(state, listener) => return None,
-            ListenerService::Opaque(opaque) => vec![opaque.name.clone()],
-            ListenerService::Tls(port) => port.listeners.iter().map(|tls| tls.name.clone()).collect(),
-        };
+        if !is_bound || address.is_loopback() || is_forwarded_from_start(state, listener) {
+            return None;
+        }
+        let names = listener.service.names().cloned().collect();
         let address = SocketAddr::new(address, listener.socket.port);
         Some((
             Port {

@@ -19,7 +19,7 @@ use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::watch;
 
-use crate::controllers::host_ports::{HostPorts, names};
+use crate::controllers::host_ports::HostPorts;
 use crate::data_path::forwarding::{Forwarding, proxied_ports};
 use crate::parts::Parts;
 use crate::system::host_services::overlap;
@@ -39,6 +39,32 @@ pub(crate) struct ListenerFilter {
     host_ports: Arc<Mutex<HostPorts>>,
     next: Arc<dyn Parts>,
     refused: watch::Sender<Refused>,
+    checked: Mutex<Option<Checked>>,
+}
+
+/// The inputs from which the refused listeners were last derived.
+struct Checked {
+    plan: Arc<Plan>,
+    reservations: Vec<Reservation>,
+    descriptor_limit: u64,
+}
+
+impl Checked {
+    /// Whether the same listeners would be refused. Most changes concern only routes, and leave the sockets as they are.
+    fn is_like(&self, other: &Checked) -> bool {
+        let sockets = |one: &Plan, other: &Plan| {
+            let listeners = one.unshared(Some(other));
+            Vec::from_iter(listeners.map(|listener| {
+                (
+                    listener.socket,
+                    listener.ports(),
+                    listener.service.names().next().cloned(),
+                )
+            }))
+        };
+        (&self.reservations, self.descriptor_limit) == (&other.reservations, other.descriptor_limit)
+            && sockets(&self.plan, &other.plan) == sockets(&other.plan, &self.plan)
+    }
 }
 
 /// The bind result of every listener, whether the data plane tried it or the filter refused it.
@@ -62,6 +88,7 @@ impl Binds {
 }
 
 /// A socket that no listener may overlap.
+#[derive(PartialEq, Eq)]
 struct Reservation {
     protocol: Protocol,
     address: SocketAddr,
@@ -84,6 +111,7 @@ impl ListenerFilter {
             host_ports,
             next,
             refused: watch::Sender::default(),
+            checked: Mutex::default(),
         }
     }
 
@@ -153,9 +181,23 @@ impl ListenerFilter {
         )
     }
 
-    fn on_reserved_ports(&self, plan: &Plan) -> Refused {
-        let state = self.applied.borrow().state.clone();
-        let reservations = self.reservations(&state);
+    /// Brings the refused listeners up to date.
+    fn check(&self, plan: &Arc<Plan>, state: &State) {
+        let now = Checked {
+            plan: Arc::clone(plan),
+            reservations: self.reservations(state),
+            descriptor_limit: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX),
+        };
+        let mut checked = self.checked.lock().unwrap_or_else(PoisonError::into_inner);
+        if !checked.as_ref().is_some_and(|before| before.is_like(&now)) {
+            let mut refused = self.beyond_descriptors(plan, now.descriptor_limit);
+            refused.append(&mut self.on_reserved_ports(plan, &now.reservations));
+            (self.refused).send_if_modified(|known| std::mem::replace(known, refused) != *known);
+        }
+        *checked = Some(now);
+    }
+
+    fn on_reserved_ports(&self, plan: &Plan, reservations: &[Reservation]) -> Refused {
         let refuse = |listener: &Listener| {
             let at = |port| {
                 self.address(SocketKey {
@@ -182,8 +224,7 @@ impl ListenerFilter {
 
     /// The listeners that do not fit into the limit of file descriptors. The namespaces get equal shares, in
     /// which the listeners that are bound already come first.
-    fn beyond_descriptors(&self, plan: &Plan) -> Refused {
-        let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    fn beyond_descriptors(&self, plan: &Plan, limit: u64) -> Refused {
         let budget = limit - RESERVED_DESCRIPTORS.min(limit / 2);
         let threads = self.config.data.threads.get() as u64;
         let cost = |listener: &Listener| {
@@ -200,10 +241,10 @@ impl ListenerFilter {
         }
         let binds = self.data_plane.binds();
         // Then the smallest, so that a port range that grows displaces no other listener.
-        sockets.sort_by_key(|(listener, cost)| (binds.get(&listener.socket) != Some(&BindResult::Bound), *cost));
+        sockets.sort_by_cached_key(|(listener, cost)| (binds.get(&listener.socket) != Some(&BindResult::Bound), *cost));
         let mut totals: BTreeMap<Option<&str>, u64> = BTreeMap::new();
         sockets.sort_by_cached_key(|(listener, cost)| {
-            let namespace = names(listener).next().map(|name| name.namespace.as_str());
+            let namespace = listener.service.names().next().map(|name| name.namespace.as_str());
             let total = totals.entry(namespace).or_default();
             *total += cost;
             *total
@@ -225,26 +266,21 @@ impl ListenerFilter {
 
 impl Parts for ListenerFilter {
     fn serve(&self, mut plan: Arc<Plan>) -> Arc<Plan> {
-        let mut refused = self.beyond_descriptors(&plan);
-        refused.append(&mut self.on_reserved_ports(&plan));
+        let applied = self.applied.borrow().clone();
+        let state = &applied.state;
+        self.check(&plan, state);
+        let refused = self.refused.borrow().clone();
         if !refused.is_empty() {
             Arc::make_mut(&mut plan)
                 .listeners
                 .retain(|listener| !refused.contains_key(&listener.socket));
         }
-        self.refused.send_if_modified(|known| {
-            let has_changed = *known != refused;
-            *known = refused;
-            has_changed
-        });
-        let (applied, binds) = (self.applied.borrow().clone(), self.data_plane.binds());
-        let state = &applied.state;
         super::forwarding::allow_listener_sources(&self.forwarding, state);
         // A plan must not overtake the pins, or after a restart the first clients would go by the table.
         let pins = Arc::new(state.pins().clone());
         self.forwarding.forwarder.set_pins(pins);
         let mut host_ports = self.host_ports.lock().unwrap_or_else(PoisonError::into_inner);
-        host_ports.update_kernel_only(&plan, &applied, &binds);
+        host_ports.update_kernel_only(&plan, &applied, || self.data_plane.binds());
         let kernel_only = host_ports.kernel_only.clone();
         drop(host_ports);
         self.forwarding

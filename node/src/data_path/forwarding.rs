@@ -16,7 +16,9 @@ use guideway_forwarding::{Forwarder, Reason, support};
 use guideway_model::Plan;
 use guideway_model::diagnosis::{Counts, Subject};
 use guideway_model::node::{BindAddress, BindFailure, Protocol, SocketKey};
-use guideway_model::plan::{EndpointPhase, Entry, Listener, ListenerName, ListenerService, Pool, Route, TlsHandling};
+use guideway_model::plan::{
+    EndpointPhase, Entry, Listener, ListenerName, ListenerService, PlanFilter, Pool, Route, TlsHandling,
+};
 use guideway_model::resource::{ForwardingMode, PortRange};
 use guideway_model::session::{LocalSessionId, SessionDetail, SessionRow};
 use tokio::sync::{Notify, watch};
@@ -35,6 +37,7 @@ pub(crate) struct Forwarding {
     reporter: ExternalReporter,
     reports: Arc<Reports>,
     forwarded: Mutex<Forwarded>,
+    filter: Mutex<PlanFilter>,
 }
 
 /// The forwarded routes of the current plan.
@@ -57,6 +60,13 @@ pub(crate) fn proxied_ports(listener: &Listener) -> usize {
         .unwrap_or(1)
 }
 
+/// Whether a listener asks for anything that the proxy alone does not do.
+fn needs_kernel(listener: &Listener) -> bool {
+    let asks =
+        |route: &Route| support::mode(route) != ForwardingMode::Proxy || support::preserves_client_address(route);
+    proxied_ports(listener) < listener.ports().len() || listener.service.routes().into_iter().any(asks)
+}
+
 impl Forwarding {
     pub(crate) fn start(config: guideway_forwarding::Config, data_plane: &DataPlane) -> io::Result<Arc<Forwarding>> {
         let reporter = data_plane.external_reporter();
@@ -69,6 +79,7 @@ impl Forwarding {
             reporter,
             reports,
             forwarded: Mutex::default(),
+            filter: Mutex::new(PlanFilter::new(needs_kernel)),
         });
         forwarding.forwarder.set_tracer(Arc::clone(&forwarding.tracer));
         data_plane.include_sessions(Arc::<Forwarding>::downgrade(&forwarding));
@@ -93,7 +104,8 @@ impl Forwarding {
     ) -> Arc<Plan> {
         let (mut pools, mut udp_listeners, mut subjects) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
         let (mut listeners, mut auto_udp) = (Vec::new(), BTreeMap::new());
-        for listener in &plan.listeners {
+        let in_kernel = self.filter.lock().unwrap_or_else(PoisonError::into_inner).apply(&plan);
+        for listener in &in_kernel.listeners {
             for (name, route) in forwarded_by_name(listener) {
                 pools.push(Arc::clone(&route.pool));
                 subjects.insert((name.clone(), format!("{}/{}", route.namespace, route.name)));
@@ -117,7 +129,7 @@ impl Forwarding {
                 subjects.insert((opaque.name.clone(), format!("{}/{}", route.namespace, route.name)));
             }
         }
-        pools.extend(transparent::proxied_pools(&plan));
+        pools.extend(transparent::proxied_pools(&in_kernel));
         self.reports.retain(&subjects);
         let mut forwarded = self.forwarded();
         udp_listeners.extend(
@@ -134,22 +146,18 @@ impl Forwarding {
         self.update_unbound(data_plane);
         self.update_proxied_flows(data_plane);
         self.forwarder.set_kernel_only(kernel_only.clone());
-        let refused = self.forwarder.apply(&plan);
+        let refused = self.forwarder.apply_shared(Arc::clone(&plan));
         self.update_auto(data_plane);
         self.update_failures();
         self.changes.notify_one();
-        if !refused.is_empty()
-            || plan
-                .listeners
-                .iter()
-                .any(|listener| proxied_ports(listener) < listener.ports().len())
-        {
+        let is_cut = |listener: &Arc<Listener>| proxied_ports(listener) < listener.ports().len();
+        if !refused.is_empty() || in_kernel.listeners.iter().any(is_cut) {
             Arc::make_mut(&mut plan)
                 .listeners
                 .iter_mut()
                 .for_each(|listener| restrict(listener, &refused));
         }
-        transparent::exclude_other_family(&mut plan);
+        transparent::exclude_other_family(&mut plan, &in_kernel);
         plan
     }
 

@@ -78,11 +78,20 @@ impl FairShare {
 
     /// Takes note of a new plan, and forgets the counters that nothing uses any more.
     pub fn adopt(&self, plan: &Plan) {
+        self.adopt_change(None, plan);
+    }
+
+    /// [`FairShare::adopt`] for the successor of `before`. It reads the unchanged listeners only if a namespace may have come or gone.
+    pub fn adopt_change(&self, before: Option<&Plan>, plan: &Plan) {
         let has_several = match plan.listeners.as_slice() {
             [only] => matches!(&only.service, ListenerService::Tls(port) if port.listeners.len() > 1),
             all => !all.is_empty(),
         };
-        let namespaces = namespaces(plan).len();
+        let is_alike = |before: &Plan| namespaces(before, Some(plan)) == namespaces(plan, Some(before));
+        let namespaces = match before.is_some_and(is_alike) {
+            true => self.namespaces(),
+            false => namespaces(plan, None).len(),
+        };
         self.namespaces.store(namespaces, Ordering::Relaxed);
         self.is_enforced.store(has_several || namespaces > 1, Ordering::Relaxed);
         lock(&self.usages).retain(|_, usage| usage.strong_count() > 0);
@@ -90,10 +99,10 @@ impl FairShare {
     }
 }
 
-/// The namespaces of the routes, and of the listeners without one.
-fn namespaces(plan: &Plan) -> BTreeSet<&String> {
+/// The namespaces of the routes, and of the listeners without one. Listeners that `other` shares are skipped.
+fn namespaces<'a>(plan: &'a Plan, other: Option<&'a Plan>) -> BTreeSet<&'a String> {
     let mut all = BTreeSet::new();
-    for listener in &plan.listeners {
+    for listener in plan.unshared(other) {
         match &listener.service {
             ListenerService::Opaque(opaque) => {
                 all.insert(

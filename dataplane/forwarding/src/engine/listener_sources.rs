@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-use guideway_plan::node::BindAddress;
 use guideway_plan::resource::ForwardingMode;
 
 use super::Inputs;
@@ -33,21 +32,9 @@ impl Inputs {
 
     /// The ports of a listener's address that this node allocates: all if it is the only holder, and else its share.
     pub(super) fn nat_ports(&self, address: IpAddr) -> Option<PortSpan> {
-        let ports = &self
-            .services
-            .as_ref()
-            .filter(|_| self.is_listener_source(address))?
-            .ports;
-        let listeners = [BindAddress::Exactly(address), BindAddress::NodeDefault]
-            .into_iter()
-            .filter_map(|bound| ports.get(&bound));
-        let all = longest_gap(
-            listeners
-                .flatten()
-                .cloned()
-                .chain([self.config.port..=self.config.port])
-                .collect(),
-        );
+        let services = self.services.as_ref().filter(|_| self.is_listener_source(address))?;
+        let ports = services.ports(address).chain([self.config.port..=self.config.port]);
+        let all = longest_gap(ports.collect());
         let (rank, members) = if self.is_sole_holder(address) {
             (0, 1)
         } else {

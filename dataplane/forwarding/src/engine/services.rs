@@ -1,9 +1,11 @@
 //! The plan's listeners, indexed for the forwarder.
 
+mod flow_settings;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use guideway_accounting::handover::SessionLabels;
 use guideway_plan::diagnosis::Subject;
@@ -11,21 +13,18 @@ use guideway_plan::health::Probe;
 use guideway_plan::node::{BindAddress, Protocol, SocketKey};
 use guideway_plan::pin::PoolNumber;
 use guideway_plan::plan::{
-    AffinityKind, BackendSettings, ClientSettings, Entry, Listener, ListenerName, ListenerService, Pool, Route,
-    TlsHandling,
+    AffinityKind, BackendSettings, ClientSettings, Entry, Listener, ListenerName, ListenerService, PlanFilter, Pool,
+    Route, TlsHandling,
 };
 use guideway_plan::resource::{ForwardingMode, PortRange};
 use guideway_plan::{Plan, fair};
-use siphasher::sip::SipHasher24;
 
 use super::Inputs;
 use super::affinity::AffinityPools;
 use super::namespace_shares::HopShares;
 use super::transparent::TransparentRoute;
-use crate::abi::{Flow, MAX_TABLES, Tuple, mode};
+use crate::abi::{MAX_TABLES, Tuple};
 use crate::kernel::MAX_PORTS;
-use crate::lifetime::{FlowSettings, SECOND, fin_timeout, nanoseconds};
-use crate::session::Reason;
 use crate::support;
 
 /// The labels of a session in reports. They outlast a change or deletion of its listener.
@@ -57,8 +56,11 @@ pub(crate) struct Service {
 
 pub(crate) struct Services {
     pub(crate) seed: [u8; 16],
-    /// By protocol, address and first port.
+    plan: Arc<Plan>,
+    /// The listeners that are [indexed](is_indexed), by protocol, address and first port.
     all: BTreeMap<SocketKey, Service>,
+    /// The other listeners, by their position in the plan. Few ever have a flow, so each is made on first use.
+    others: Vec<OnceLock<Option<Box<Service>>>>,
     /// The routes of TLS passthrough and QUIC listeners.
     by_name: BTreeMap<(SocketKey, Arc<ListenerName>, Arc<str>), Service>,
     /// The routes that cannot have the mode that they ask for, with the reason.
@@ -67,8 +69,6 @@ pub(crate) struct Services {
     pub(super) proxied: BTreeMap<Subject, String>,
     /// The routes with `preserveClientAddress`, in any mode.
     pub(super) transparent: Vec<TransparentRoute>,
-    /// The ports of all listeners.
-    pub(super) ports: BTreeMap<BindAddress, Vec<RangeInclusive<u16>>>,
     /// For each affinity scope, the servers that keep their clients. Entries outlive a change of mode, for the sake of their pins.
     sticky: BTreeMap<u32, BTreeSet<IpAddr>>,
     pub(super) affinity_pools: AffinityPools,
@@ -137,6 +137,38 @@ fn dialed(client: &Tuple) -> SocketKey {
 }
 
 impl Service {
+    /// `None` for a listener that terminates TLS or has no address of its own.
+    fn new(listener: &Listener, attachment: Attachment<'_>, mode: ForwardingMode) -> Option<Service> {
+        let (None | Some(TlsHandling::Passthrough), BindAddress::Exactly(address)) =
+            (attachment.tls, listener.socket.address)
+        else {
+            return None;
+        };
+        let (front, range) = ((&**attachment.settings, attachment.tls), listener.port_range());
+        let pool = attachment.route.map(|route| Arc::clone(&route.pool));
+        let names = Names {
+            socket: listener.socket,
+            listener: Arc::new(attachment.name.clone()),
+            route: attachment.route.map(route_name).unwrap_or_default().into(),
+        };
+        Some(Service {
+            names: Arc::new(names),
+            address,
+            range,
+            settings: Arc::clone(attachment.settings),
+            by_address: range.and(pool.as_deref()).into_iter().flat_map(servers).collect(),
+            pool,
+            mode: if mode == ForwardingMode::Auto {
+                ForwardingMode::Proxy
+            } else {
+                mode
+            },
+            is_auto: mode == ForwardingMode::Auto,
+            starts_in_proxy: (attachment.route).is_some_and(|route| support::starts_in_proxy(listener, front, route)),
+            preserves_client_address: attachment.route.is_some_and(support::preserves_client_address),
+        })
+    }
+
     pub(super) fn auto_key(&self) -> AutoKey {
         let pool = self.pool.as_ref().filter(|_| self.starts_in_proxy);
         (self.names.socket, pool.map(|pool| pool.number))
@@ -180,16 +212,28 @@ impl Service {
 }
 
 impl Services {
+    /// The filter for successive calls of [`Services::of`].
+    pub(crate) fn filter() -> PlanFilter {
+        PlanFilter::new(is_indexed)
+    }
+
     /// Without `allows_handover`, a peer may not be able to continue a connection that was handed over.
-    pub(crate) fn of(plan: &Plan, allows_handover: bool, kernel_only: &BTreeSet<SocketKey>) -> Services {
+    pub(crate) fn of(
+        whole: Arc<Plan>,
+        filter: &mut PlanFilter,
+        allows_handover: bool,
+        kernel_only: &BTreeSet<SocketKey>,
+    ) -> Services {
+        let plan = filter.apply(&whole);
         let mut services = Services {
             seed: plan.seed.0,
+            others: whole.listeners.iter().map(|_| OnceLock::new()).collect(),
+            plan: whole,
             all: BTreeMap::new(),
             by_name: BTreeMap::new(),
             refused: BTreeMap::new(),
             proxied: BTreeMap::new(),
             transparent: Vec::new(),
-            ports: BTreeMap::new(),
             sticky: BTreeMap::new(),
             affinity_pools: AffinityPools::default(),
         };
@@ -210,11 +254,6 @@ impl Services {
             }
         }
         for listener in &plan.listeners {
-            services
-                .ports
-                .entry(listener.socket.address)
-                .or_default()
-                .push(listener.ports());
             services.add_transparent(listener);
         }
         services
@@ -286,57 +325,59 @@ impl Services {
     }
 
     fn add(&mut self, listener: &Listener, attachment: Attachment<'_>, mode: ForwardingMode) {
-        let (None | Some(TlsHandling::Passthrough), BindAddress::Exactly(address)) =
-            (attachment.tls, listener.socket.address)
-        else {
+        let Some(service) = Service::new(listener, attachment, mode) else {
             return;
         };
-        let pool = attachment.route.map(|route| Arc::clone(&route.pool));
-        let front = (&**attachment.settings, attachment.tls);
-        let starts_in_proxy = (attachment.route).is_some_and(|route| support::starts_in_proxy(listener, front, route));
-        let servers = |wanted: fn(&Pool, u16) -> bool| {
-            let entries = pool
-                .iter()
-                .flat_map(|pool| (0..).take(pool.entries.len()).map(move |entry| (pool, entry)));
-            let entries = entries.filter(move |(pool, entry)| wanted(pool, *entry));
-            entries.filter_map(|(pool, entry)| Some((pool.address(entry)?.ip(), entry)))
-        };
-        let range = listener.port_range();
-        let by_address = range.map(|_| servers(|_, _| true).collect()).unwrap_or_default();
-        if let Some(pool) = pool
-            .as_ref()
-            .filter(|pool| pool.affinity.kind != AffinityKind::FiveTuple)
-        {
-            self.affinity_pools.add(pool, range.is_some());
-            let kept = self.sticky.entry(scope(pool)).or_default();
-            kept.extend(servers(Pool::keeps_clients).map(|(server, _)| server));
+        if let Some(pool) = service.pool.as_ref().filter(|pool| is_sticky(pool)) {
+            self.affinity_pools.add(pool, service.range.is_some());
+            let kept = servers(pool).filter(|(_, entry)| pool.keeps_clients(*entry));
+            (self.sticky.entry(scope(pool)).or_default()).extend(kept.map(|(server, _)| server));
         }
-        let names = Names {
-            socket: listener.socket,
-            listener: Arc::new(attachment.name.clone()),
-            route: attachment.route.map(route_name).unwrap_or_default().into(),
-        };
-        let service = Service {
-            names: Arc::new(names),
-            address,
-            range,
-            settings: Arc::clone(attachment.settings),
-            pool,
-            mode: if mode == ForwardingMode::Auto {
-                ForwardingMode::Proxy
-            } else {
-                mode
-            },
-            is_auto: mode == ForwardingMode::Auto,
-            starts_in_proxy,
-            preserves_client_address: attachment.route.is_some_and(support::preserves_client_address),
-            by_address,
-        };
         let (name, route) = (Arc::clone(&service.names.listener), Arc::clone(&service.names.route));
         match attachment.tls {
             Some(_) => self.by_name.insert((listener.socket, name, route), service),
             None => self.all.insert(listener.socket, service),
         };
+    }
+
+    /// The TCP or UDP listener that has the port of `socket`.
+    fn at(&self, socket: SocketKey) -> Option<&Service> {
+        let covers = |service: &&Service| {
+            let first = service.names.socket;
+            (first.protocol, first.address) == (socket.protocol, socket.address)
+                && service.ports().contains(&socket.port)
+        };
+        let indexed = self.all.range(..=socket).next_back().map(|(_, service)| service);
+        indexed.filter(covers).or_else(|| {
+            let position = (self
+                .plan
+                .listeners
+                .partition_point(|listener| listener.socket <= socket))
+            .checked_sub(1)?;
+            let listener = self.plan.listeners.get(position)?;
+            let make = || {
+                let attachment = attachments(listener)
+                    .next()
+                    .filter(|attachment| attachment.tls.is_none())?;
+                Service::new(listener, attachment, ForwardingMode::Proxy).map(Box::new)
+            };
+            self.others.get(position)?.get_or_init(make).as_deref().filter(covers)
+        })
+    }
+
+    /// The ports of the listeners that receive on an address, for either protocol.
+    pub(super) fn ports(&self, address: IpAddr) -> impl Iterator<Item = RangeInclusive<u16>> {
+        let addresses = [BindAddress::Exactly(address), BindAddress::NodeDefault];
+        let groups = [Protocol::Tcp, Protocol::Udp].map(|protocol| addresses.map(|address| (protocol, address)));
+        groups.into_iter().flatten().flat_map(|group| {
+            let group_of = |listener: &Listener| (listener.socket.protocol, listener.socket.address);
+            let first = self
+                .plan
+                .listeners
+                .partition_point(|listener| group_of(listener) < group);
+            let listeners = self.plan.listeners[first..].iter();
+            (listeners.take_while(move |listener| group_of(listener) == group)).map(|listener| listener.ports())
+        })
     }
 
     /// Gives the services in mode Auto their mode.
@@ -362,8 +403,30 @@ impl Services {
     pub(super) fn labeled(&self, labels: &SessionLabels) -> Option<&Service> {
         let key = (labels.socket, Arc::clone(&labels.listener), Arc::clone(&labels.route));
         let is_same = |service: &&Service| service.names.route == labels.route;
-        (self.by_name.get(&key)).or_else(|| self.all.get(&labels.socket).filter(is_same))
+        (self.by_name.get(&key)).or_else(|| self.at(labels.socket).filter(is_same))
     }
+}
+
+/// Whether the forwarder has more to do with a listener than to name the flows that are left from an earlier mode.
+fn is_indexed(listener: &Listener) -> bool {
+    let ListenerService::Opaque(opaque) = &listener.service else {
+        return true;
+    };
+    (opaque.route.as_ref()).is_some_and(|route| {
+        support::mode(route) != ForwardingMode::Proxy
+            || support::preserves_client_address(route)
+            || is_sticky(&route.pool)
+    })
+}
+
+fn is_sticky(pool: &Pool) -> bool {
+    pool.affinity.kind != AffinityKind::FiveTuple
+}
+
+/// The address of each endpoint, with its entry.
+fn servers(pool: &Pool) -> impl Iterator<Item = (IpAddr, u16)> {
+    let entries = (0..).take(pool.entries.len());
+    entries.filter_map(|entry| Some((pool.address(entry)?.ip(), entry)))
 }
 
 /// The namespace of the route for which a listener may take a table in the program.
@@ -417,87 +480,7 @@ impl Inputs {
 
     /// The listener of a client's packet.
     pub(crate) fn service(&self, client: &Tuple) -> Option<&Service> {
-        let dialed = dialed(client);
-        let (first, service) = self.services.as_ref()?.all.range(..=dialed).next_back()?;
-        ((first.protocol, first.address) == (dialed.protocol, dialed.address) && service.ports().contains(&dialed.port))
-            .then_some(service)
-    }
-
-    /// Whether the packets of a DirectReturn flow would reach the same endpoint without it.
-    fn follows_table(&self, flow: &Flow, service: &Service) -> bool {
-        let (Some(services), Some(pool)) = (&self.services, &service.pool) else {
-            return false;
-        };
-        let (client, endpoint) = (&flow.mapping.client, flow.mapping.reply.source());
-        let key = pool.flow_key(pool.key_socket(dialed(client), service.range), client.source());
-        let hash = SipHasher24::new_with_key(&services.seed).hash(key.as_bytes());
-        let chosen = pool.table.choose(hash).filter(|entry| pool.is_ready(*entry));
-        service.mode == ForwardingMode::DirectReturn && chosen.is_some() && chosen == service.entry(endpoint)
-    }
-
-    pub(crate) fn flow_settings(&self, flow: &Flow, service: Option<&Service>) -> FlowSettings {
-        let endpoint = flow.mapping.reply.source();
-        let mut terms = FlowSettings {
-            idle: i64::from(flow.mapping.initial) * SECOND,
-            max_duration: None,
-            replies: None,
-            gone: None,
-            follows_table: false,
-        };
-        if flow.is_quic() {
-            return terms;
-        }
-        if flow.is_affinity_entry() {
-            let kept = self
-                .services
-                .as_ref()
-                .and_then(|all| all.sticky.get(&flow.mapping.client.scope()));
-            terms.gone = kept
-                .is_none_or(|kept| !kept.contains(&endpoint.ip()))
-                .then_some(Reason::EndpointGone);
-            return terms;
-        }
-        let entry = service.and_then(|service| service.entry(endpoint));
-        let backend = service
-            .zip(entry)
-            .and_then(|(service, entry)| service.backend_settings(entry));
-        let client = service.map(|service| &service.settings);
-        if flow.mapping.client.protocol() == Protocol::Tcp {
-            let idle = (backend.and_then(|backend| backend.tcp_idle_timeout))
-                .or(client.and_then(|client| client.tcp_idle_timeout));
-            terms.idle = nanoseconds(idle.unwrap_or(self.config.idle_timeout));
-            if let Some(timeout) = backend.and_then(|backend| fin_timeout(flow, backend)) {
-                terms.idle = terms.idle.min(timeout);
-            }
-            terms.max_duration = client
-                .and_then(|client| client.max_connection_duration)
-                .map(nanoseconds);
-            terms.gone = self.is_deposed(flow, service).then_some(Reason::EndpointDown);
-            terms.follows_table = flow.mapping.mode == mode::DIRECT_RETURN
-                && !flow.is_assured()
-                && service.is_some_and(|service| self.follows_table(flow, service));
-        } else {
-            let udp = backend.map(|backend| &backend.udp);
-            terms.idle = nanoseconds(
-                udp.and_then(|udp| udp.idle_timeout)
-                    .unwrap_or(self.config.udp_idle_timeout),
-            );
-            terms.replies = udp
-                .and_then(|udp| udp.expected_replies)
-                .or_else(|| matches!(service?.probe(entry?)?, Probe::Dns(_)).then_some(1))
-                .filter(|_| flow.mapping.mode == mode::NAT);
-            let acl = client.and_then(|client| client.guard.sources.as_ref());
-            terms.gone = match service.and_then(|service| service.pool.as_ref()) {
-                None => Some(Reason::ListenerClosed),
-                Some(_) if acl.is_some_and(|acl| !acl.admits(flow.mapping.client.source().ip())) => {
-                    Some(Reason::AclDenied)
-                }
-                Some(pool) => entry
-                    .is_none_or(|entry| !pool.serves(entry))
-                    .then_some(Reason::EndpointGone),
-            };
-        }
-        terms
+        self.services.as_ref()?.at(dialed(client))
     }
 }
 
@@ -555,7 +538,8 @@ mod tests {
                 service: ListenerService::Opaque(OpaqueListener { name, settings, route }),
             }
         });
-        let services = Services::of(&Plan::new(1, seed, listeners.collect()), true, &BTreeSet::new());
+        let plan = Arc::new(Plan::new(1, seed, listeners.collect()));
+        let services = Services::of(plan, &mut Services::filter(), true, &BTreeSet::new());
         services.refused.keys().map(|(socket, _)| socket.port).collect()
     }
 

@@ -5,8 +5,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 
-use guideway_plan::node::BindAddress;
-
 use super::{Engine, Inputs, now};
 use crate::abi;
 use crate::lifetime::SECOND;
@@ -84,10 +82,7 @@ impl SynSamples {
 
 impl Inputs {
     fn listens_on(&self, socket: SocketAddr) -> bool {
-        let bound = [BindAddress::Exactly(socket.ip()), BindAddress::NodeDefault].into_iter();
-        let mut ports = bound
-            .filter_map(|bound| self.services.as_ref()?.ports.get(&bound))
-            .flatten();
+        let mut ports = self.services.iter().flat_map(|services| services.ports(socket.ip()));
         self.cluster.held.contains(&socket.ip()) && ports.any(|ports| ports.contains(&socket.port()))
     }
 }

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use guideway_plan::Plan;
 use guideway_plan::node::Protocol;
-use guideway_plan::plan::{ClusterGuard, Entry, LimitScope, ListenerName, ListenerService, Pool, Rate, Route};
+use guideway_plan::plan::{
+    ClusterGuard, Entry, LimitScope, Listener, ListenerName, ListenerService, Pool, Rate, Route,
+};
 use guideway_plan::resource::ForwardingMode;
 
 use super::LimitKey;
@@ -44,28 +46,37 @@ impl Definition {
 /// applies.
 pub fn definitions(plan: &Plan) -> BTreeMap<LimitKey, Definition> {
     let mut all = Definitions::default();
-    for listener in &plan.listeners {
-        let protocol = listener.socket.protocol;
-        match &listener.service {
-            ListenerService::Opaque(opaque) => {
-                let guard = &opaque.settings.guard.cluster;
-                all.add_listener(protocol, &opaque.name, guard, opaque.route.iter());
-            }
-            ListenerService::Tls(port) => {
-                for tls in &port.listeners {
-                    let routes = tls.routes.iter().map(|(_, route)| route);
-                    all.add_listener(protocol, &tls.name, &tls.settings.guard.cluster, routes);
-                }
-            }
-        }
-    }
+    plan.listeners.iter().for_each(|listener| all.add_socket(listener));
     all.0
+}
+
+/// Whether a listener or one of its endpoints has a limit with `scope: Cluster`.
+pub(crate) fn has_definitions(listener: &Listener) -> bool {
+    let mut all = Definitions::default();
+    all.add_socket(listener);
+    !all.0.is_empty()
 }
 
 #[derive(Default)]
 struct Definitions(BTreeMap<LimitKey, Definition>);
 
 impl Definitions {
+    fn add_socket(&mut self, listener: &Listener) {
+        let protocol = listener.socket.protocol;
+        match &listener.service {
+            ListenerService::Opaque(opaque) => {
+                let guard = &opaque.settings.guard.cluster;
+                self.add_listener(protocol, &opaque.name, guard, opaque.route.iter());
+            }
+            ListenerService::Tls(port) => {
+                for tls in &port.listeners {
+                    let routes = tls.routes.iter().map(|(_, route)| route);
+                    self.add_listener(protocol, &tls.name, &tls.settings.guard.cluster, routes);
+                }
+            }
+        }
+    }
+
     fn add_listener<'a>(
         &mut self,
         protocol: Protocol,

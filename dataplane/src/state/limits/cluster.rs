@@ -8,11 +8,13 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::Waker;
 
 use arc_swap::ArcSwap;
-use guideway_plan::plan::{LimitScope, PoolId};
+use guideway_plan::plan::{LimitScope, Listener, PoolId, Route};
 use guideway_plan::{NodeId, Plan};
 
 use crate::core::close_reason::CloseReason;
-use crate::core::cluster_limits::{ALL_CLIENTS, Admission, Coordinator, LimitKey, SharedLimit, Wait, definitions};
+use crate::core::cluster_limits::{
+    ALL_CLIENTS, Admission, Coordinator, LimitKey, SharedLimit, Wait, definitions, has_definitions,
+};
 use crate::core::time::Micros;
 use crate::state::Shared;
 use crate::state::schedulers::{Schedulers, SharedScheduler};
@@ -57,6 +59,15 @@ pub(crate) struct ClusterPermit {
     wait: Option<Wait>,
 }
 
+/// Whether a listener has anything to exchange with other nodes.
+pub(crate) fn is_used_by(listener: &Listener) -> bool {
+    has_definitions(listener) || listener.service.routes().into_iter().any(counts_cluster)
+}
+
+fn counts_cluster(route: &Route) -> bool {
+    route.pool.balancing.scope == LimitScope::Cluster
+}
+
 impl ClusterState {
     pub(crate) fn new(node: NodeId) -> ClusterState {
         // The incarnation would not do: it outlasts an in-place upgrade.
@@ -77,7 +88,7 @@ impl ClusterState {
         let namespaces = limited.map(|route| (route.pool.id.clone(), route.namespace.clone()));
         self.namespaces.store(Arc::new(namespaces.collect()));
         self.coordinator().set_limits(definitions);
-        let pools = routes().filter(|route| route.pool.balancing.scope == LimitScope::Cluster);
+        let pools = routes().filter(|route| counts_cluster(route));
         let wanted = pools.map(|route| (route.pool.id.clone(), schedulers.of(&route.pool.id)));
         let mut known = self.schedulers();
         for (pool, scheduler) in std::mem::replace(&mut *known, wanted.collect()) {

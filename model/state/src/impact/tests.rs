@@ -45,7 +45,7 @@ fn terminating(address: &str) -> Value {
 
 /// One session per client port, at the endpoint that the plan selects.
 fn sessions(plan: &Plan, listener: &str) -> Vec<SessionRow> {
-    let found = served_routes(plan).find(|(_, name, _)| name.listener == listener);
+    let found = served_routes(&Vec::from_iter(plan.unshared(None))).find(|(_, name, _)| name.listener == listener);
     let (socket, name, route) = found.expect("listener has a route");
     let rows = (1_u16..400).map(|port| {
         let client = SocketAddr::new("192.0.2.7".parse().expect("an address"), port);

@@ -8,7 +8,6 @@ use guideway_model::diagnosis::{Cause, Finding, Subject};
 use guideway_model::node::Protocol;
 
 use super::finding;
-use crate::controllers::host_ports::names;
 use crate::controllers::port_probes::firewall_rule;
 
 /// `blocked` has a dropped client for each address and port. Before cluster level 10 the findings have the words of a peer's probe.
@@ -38,7 +37,7 @@ pub(super) fn findings(
                 format!("{address} does not answer the client {client}; {rule}"),
             )
         };
-        found.extend(listeners.flat_map(|listener| names(listener)).map(|name| {
+        found.extend(listeners.flat_map(|listener| listener.service.names()).map(|name| {
             let (listener, route) = (name.clone(), String::new());
             (Subject { listener, route }, finding.clone())
         }));

@@ -49,7 +49,7 @@ impl Closer {
         loop {
             let state = self.applied.borrow_and_update().state.clone();
             let state = with_own_verdicts(&state, self.own_verdicts.borrow_and_update().clone());
-            if !state.has_pools_of(&before) {
+            if !state.has_closing_endpoints_of(&before) {
                 let now = state.closing_endpoints();
                 if !now.is_subset(&closing) {
                     (scans, next) = (SCANS, Instant::now());

@@ -15,9 +15,10 @@ pub(super) fn proxied_pools(plan: &Plan) -> impl Iterator<Item = Arc<Pool>> {
         .map(|route| Arc::clone(&route.pool))
 }
 
-/// Takes the endpoints out of each listener's rotation that its clients' addresses cannot reach, as the kernel's tables do.
-pub(super) fn exclude_other_family(plan: &mut Arc<Plan>) {
-    if !plan.listeners.iter().any(|listener| has_other_family(listener)) {
+/// Takes the endpoints out of each listener's rotation that its clients' addresses cannot reach, as the kernel's tables do. `candidates`
+/// has at least the listeners that preserve those addresses.
+pub(super) fn exclude_other_family(plan: &mut Arc<Plan>, candidates: &Plan) {
+    if !candidates.listeners.iter().any(|listener| has_other_family(listener)) {
         return;
     }
     let listeners = Arc::make_mut(plan).listeners.iter_mut();

@@ -41,6 +41,16 @@ impl State {
         })
     }
 
+    /// Whether [`State::closing_endpoints`] is the same in `other`. It skips what the states share.
+    pub fn has_closing_endpoints_of(&self, other: &State) -> bool {
+        self.routes_with_other_pools(other).all(|route| {
+            let [own, others] = [self, other].map(|state| state.pool(route).map(|pool| &pool.health.closing));
+            own.into_iter()
+                .flat_map(|all| all.iter())
+                .eq(others.into_iter().flat_map(|all| all.iter()))
+        })
+    }
+
     /// The DOWN endpoints whose TCP sessions must be closed, each with the route's `namespace/name`.
     pub fn closing_endpoints(&self) -> BTreeSet<(String, SocketAddr)> {
         self.pools.closing_endpoints()

@@ -1,7 +1,7 @@
 //! Finds the cluster's listeners that an address and port lead to.
 
 use std::cell::LazyCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 
@@ -16,9 +16,8 @@ pub(super) struct Reachability<'a> {
     plan: &'a Plan,
     state: &'a State,
     own: NodeId,
-    ports: BTreeSet<(Protocol, u16)>,
-    /// The listeners with a port range.
-    ranges: Vec<&'a Listener>,
+    /// Whether some listener has a port, for TCP and for UDP.
+    ports: [Vec<bool>; 2],
     /// `None` where `AF_NETLINK` is forbidden: only loopback addresses are known to be local then.
     routing: LazyCell<Option<RoutingTable>>,
     local: BTreeMap<IpAddr, bool>,
@@ -26,22 +25,23 @@ pub(super) struct Reachability<'a> {
 
 impl<'a> Reachability<'a> {
     pub(super) fn new(plan: &'a Plan, state: &'a State, own: NodeId) -> Reachability<'a> {
-        let sockets = plan.listeners.iter().map(|listener| listener.socket);
-        let listeners = plan.listeners.iter().map(|listener| &**listener);
+        let mut ports = [(); 2].map(|()| vec![false; 1 << u16::BITS]);
+        for listener in &plan.listeners {
+            let (first, last) = listener.ports().into_inner();
+            ports[listener.socket.protocol as usize][first.into()..=last.into()].fill(true);
+        }
         Reachability {
-            ranges: listeners.filter(|listener| listener.port_range().is_some()).collect(),
             plan,
             state,
             own,
-            ports: sockets.map(|socket| (socket.protocol, socket.port)).collect(),
+            ports,
             routing: LazyCell::new(|| RoutingTable::open().ok()),
             local: BTreeMap::new(),
         }
     }
 
     pub(super) fn has_port(&self, protocol: Protocol, port: u16) -> bool {
-        let has = |listener: &&Listener| listener.socket.protocol == protocol && listener.ports().contains(&port);
-        self.ports.contains(&(protocol, port)) || self.ranges.iter().any(has)
+        self.ports[protocol as usize][usize::from(port)]
     }
 
     /// The listeners that this node reaches at `ports` of `ip`. For a single port, an exact address takes precedence
