@@ -2,7 +2,7 @@
 //! log instantly, and the only actions are endpoint changes, drains, client sessions, kills and restarts.
 //!
 //! Invariant: through any node, a client's next session reaches its previous endpoint, as long as that accepts new
-//! sessions. Source: docs/development/sessions.md. The documented limits are exceptions, which are counted:
+//! sessions. Source: docs/concepts/sessions.md. The documented limits are exceptions, which are counted:
 //!
 //! | exception | limit |
 //! |---|---|

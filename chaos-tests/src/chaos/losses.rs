@@ -1,6 +1,6 @@
 //! Unscheduled node losses: a busy machine may stall a node for a second.
 //!
-//! The guarantees are weaker when several losses and changes overlap (docs/development/sessions.md).
+//! The guarantees are weaker when several losses and changes overlap (docs/concepts/sessions.md).
 
 use std::collections::BTreeSet;
 

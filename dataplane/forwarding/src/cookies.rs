@@ -1,4 +1,8 @@
 //! User space's part in SYN cookies: their keys, and the SYN that is repeated for a client. Pure. `bpf/offsets.h` has the layouts.
+//!
+//! The keys derive from the CA key and change with each epoch, so nodes whose clocks agree accept each other's cookies. Two epochs are
+//! valid at a time, which gives a blind ACK a chance of 2⁻²³. The client's window stays closed until the endpoint answers, and only the
+//! node that got the ACK repeats the SYN.
 
 use std::time::Duration;
 

@@ -1,4 +1,17 @@
 //! Hands the sessions of NAT routes over to kernel forwarding, so that they survive the node (`docs/concepts/handover.md`).
+//!
+//! 1. The proxy prefers an endpoint of the listener's family, and connects from the NAT source address with the client's MSS. If the
+//!    client has no timestamps or SACK, a tc filter removes them from that SYN.
+//! 2. It waits for empty queues, by the [schedule](crate::core::handover_schedule).
+//! 3. It reads the sequence numbers with `TCP_REPAIR` and closes both sockets silently. The flow then translates sequence numbers, SACK
+//!    blocks, timestamps and window scales. ECN ends, so a packet with a congestion mark is dropped.
+//!
+//! The endpoint trusts the start of the connection, so three rules of the BPF program keep a second connection out of the flow:
+//!
+//! - A SYN gets a challenge ACK, and counts as `syn_on_open_connection`.
+//! - A SYN-ACK, or an IPv4 fragment that would overwrite the TCP flags, is dropped.
+//! - For 150 s, a segment that would be a valid ACK for the endpoint's SYN cookie has one number shifted by 16, which an open connection
+//!   tolerates.
 
 mod finish;
 

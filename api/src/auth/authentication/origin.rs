@@ -3,6 +3,9 @@
 //! Browsers attach cookies and client certificates automatically, so these prove identity but not intent. The
 //! requesting page is identified by `Sec-Fetch-Site` (W3C Fetch Metadata) for TLS and loopback addresses, and by
 //! `Origin` (RFC 6454) elsewhere. A page cannot forge either.
+//!
+//! `SameSite=Strict` is not enough, because other ports of the host are the same site. A double-submit token would not help
+//! either, because those ports can set cookies.
 
 use axum::http::header::{HOST, ORIGIN};
 use axum::http::{HeaderMap, Uri};

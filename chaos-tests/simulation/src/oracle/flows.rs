@@ -1,6 +1,6 @@
 //! A flow keeps its endpoint through any node, unless the endpoint died, was removed, or passed a drain deadline.
 //!
-//! Source: docs/development/sessions.md. The limits documented there are exceptions, which are counted by name:
+//! Source: docs/concepts/sessions.md. The limits documented there are exceptions, which are counted by name:
 //!
 //! | exception | limit |
 //! |---|---|

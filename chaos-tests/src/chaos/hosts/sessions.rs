@@ -101,7 +101,7 @@ impl Sessions {
     }
 
     /// Closes the UDP flows that a node proxies to an endpoint. If the node fails while that endpoint is being drained, nobody may be
-    /// left to pin them; see the limitations in `docs/development/sessions.md`.
+    /// left to pin them; see the limitations in `docs/concepts/sessions.md`.
     pub(super) fn abandon_flows(&mut self, node: u8, endpoint: u8) {
         let is_affected =
             |greeting: &Greeting| greeting.endpoint == endpoint && Mode::proxy_of(greeting.peer.ip()) == Some(node);

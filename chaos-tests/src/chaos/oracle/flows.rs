@@ -1,6 +1,6 @@
 //! A UDP flow keeps its endpoint while that endpoint is in the pool, through any node.
 //!
-//! The documented limits (docs/development/sessions.md) are counted separately: the endpoint left the pool, nodes were lost outside
+//! The documented limits (docs/concepts/sessions.md) are counted separately: the endpoint left the pool, nodes were lost outside
 //! the schedule, or the flow was idle for about a grace period.
 
 use std::collections::BTreeSet;
