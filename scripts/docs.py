@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks the links and anchors of all Markdown files, and builds the manual in target/manual with mdBook.
+"""Checks the links, anchors and configuration keys in Markdown, and builds the manual in target/manual with mdBook.
 
 The site has the repository's layout, so the same relative links work there and on a Git host. Its table of contents
 comes from the table in docs/README.md and those of the parts. Links to other sites are not checked.
@@ -24,6 +24,8 @@ SITE = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "manual"
 README = Path("README.md")
 INDEX = Path("docs/README.md")
 CONTRIBUTOR_INDEXES = (Path("docs/development/README.md"), Path("docs/development/adr/README.md"))
+CONFIG = Path("docs/reference/config.md")
+FIELDS = Path("docs/reference/fields.md")
 
 LINK = re.compile(r'\]\(([^)\s]+)(?: "[^"]*")?\)')
 INDEX_ROW = re.compile(r"^\| \[([^]]+)\]\(([^)]+)\)", re.MULTILINE)
@@ -113,6 +115,18 @@ def unlisted_pages(pages: dict[Path, Page]) -> Iterator[str]:
             yield f"{path}: not in the table of contents; add a row to the README of its directory"
 
 
+def unknown_keys() -> Iterator[str]:
+    """An error for each `table.key` in the manual that is neither a configuration key nor part of a field's path."""
+    tables = re.findall(r"^\[(\w+)\]\n(.*?)(?=^\[|\Z)", read(CONFIG), flags=re.MULTILINE | re.DOTALL)
+    keys = {table: set(re.findall(r"^(\w+) = ", text, flags=re.MULTILINE)) for table, text in tables}
+    fields = read(FIELDS)
+    for path in sorted(chapters()):
+        for table, key in re.findall(r"`(\w+)\.(\w+)(?: = [^`]*)?`", read(path)):
+            is_file = key in ("log", "crt", "key", "conf")
+            if table in keys and key not in keys[table] and not is_file and f".{table}.{key}" not in fields:
+                yield f"{path}: {table}.{key} is not in {CONFIG}"
+
+
 def for_users(path: Path, manual: set[Path]) -> str:
     """A chapter in which the links to contributors' pages are plain text."""
 
@@ -164,6 +178,7 @@ def main() -> None:
     pages = {path: parse_markdown(read(path)) for path in markdown_files()}
     exit_on(broken_links(ROOT, pages))
     exit_on(unlisted_pages(pages))
+    exit_on(unknown_keys())
     print(f"Markdown: the links of {len(pages)} files passed", flush=True)
     if arguments.check:
         return
