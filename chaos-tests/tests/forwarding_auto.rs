@@ -105,11 +105,13 @@ pub(crate) fn auto_falls_back_to_the_proxy_and_says_why(site: &mut Site) {
     let routes = site.lab.guideway(1, "get tcproutes -o wide").expect("routes");
     assert!(routes.contains("tcpKeepalive"), "{routes}");
     // Each session has the answer of its own mode, whatever the route's is by now.
-    for (client, answer) in [(proxied.client, " no:Proxy"), (forwarded.client, " yes")] {
+    for (client, answer) in [(proxied.client, "no:Proxy"), (forwarded.client, "yes")] {
         tcp.session(site, client);
         let sessions = site.lab.guideway(1, "sessions list -o wide").expect("sessions");
         let line = sessions.lines().find(|line| line.contains(&format!("{client} ")));
-        assert!(line.is_some_and(|line| line.ends_with(answer)), "{sessions}");
+        // The last two columns are SURVIVES and SOURCE.
+        let survives = line.and_then(|line| line.split_whitespace().nth_back(1));
+        assert_eq!(survives, Some(answer), "{sessions}");
     }
     forwarded.assert_echoes(64);
     tcp.policy = json!({});
