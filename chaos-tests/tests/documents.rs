@@ -9,7 +9,7 @@ use guideway_chaos_tests::api::condition_of;
 use guideway_chaos_tests::boxes::Boxes;
 use guideway_chaos_tests::kubectl::Kubectl;
 use guideway_chaos_tests::page::{self, Block};
-use guideway_chaos_tests::{Cluster, repository, wait};
+use guideway_chaos_tests::{Cluster, binary, repository, wait};
 use serde_json::Value;
 
 #[test]
@@ -45,7 +45,7 @@ fn documented_manifests_take_effect() {
         }
     }
     let protocols = applied.keys().filter(|page| page.contains("/protocols/")).count();
-    assert_eq!(protocols, 13, "the protocols have their manifests: {applied:?}");
+    assert_eq!(protocols, 14, "the protocols have their manifests: {applied:?}");
 }
 
 /// Every page of docs/, and README.
@@ -99,8 +99,10 @@ fn in_force(object: &Value) -> Result<(), String> {
 }
 
 fn run(kubectl: &Kubectl, block: &Block, place: &str) {
+    let guideway = binary::guideway();
+    let script = format!("guideway() {{ '{}' \"$@\"; }}\n{}", guideway.display(), block.text);
     kubectl
-        .shell(&block.text, &[])
+        .shell(&script, &[])
         .unwrap_or_else(|failure| panic!("{place}: {failure}"));
 }
 
