@@ -173,6 +173,7 @@ impl Driver {
 
     /// Cancels a listener socket's receive. Unhandled datagrams are lost, as on any socket that is closed.
     pub(super) fn disarm_listener(&mut self, state: &mut UdpState, ring: &mut Option<Reactor>, listener: Key) {
+        self.active.retain(|key| *key != listener);
         self.submit(state, ring, false);
         let Some(reactor) = ring.as_mut() else { return };
         let user_data = Token::UdpListener(listener.index).encode();
