@@ -512,7 +512,7 @@ test("without a majority it shows what is configured, and says what no longer wo
   const other = demo.nodes.find((node) => new URL(node.api).host !== here && isRunning(node.pid));
   expect(other).toBeDefined();
   process.kill(other?.pid ?? 0, "SIGKILL");
-  await expect(page.getByText("configuration changes need a quorum")).toBeVisible();
+  await expect(page.getByRole("list", { name: "Problems" }).getByText("NoQuorum · Cluster")).toBeVisible();
   await open("services/shop/web");
   await page.reload();
   await expect(page.getByRole("article", { name: "TCPRoute shop/web" }).locator("tr[data-endpoint]").first()).toBeVisible();
