@@ -153,6 +153,8 @@ async fn every_kind_supports_get_and_explain() {
         "trafficstats.guideway.dev",
         "closedsessions.guideway.dev",
         "endpointhealths.guideway.dev",
+        "exposedservices.guideway.dev",
+        "problems.guideway.dev",
         "routereviews.guideway.dev",
         "poolreviews.guideway.dev",
         "packettraces.guideway.dev",
