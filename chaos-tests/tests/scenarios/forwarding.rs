@@ -83,6 +83,7 @@ fn transparency() {
                 Case::new(transparency::endpoints::blocked_source_address_makes_auto_proxy),
             ],
         )
+        .run(transparency::paths::proxy_paces_only_a_far_client)
         .run(transparency::paths::narrow_client_affects_no_other)
         .run(transparency::paths::fragments_may_arrive_in_any_order)
         .run(transparency::on_nodes::clients_on_the_nodes_survive_a_move_or_are_reset)

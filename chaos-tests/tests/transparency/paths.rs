@@ -47,6 +47,34 @@ pub(crate) fn far_connection_is_handed_over_once_it_is_old_and_quiet(site: &Site
     quiet.assert_echoes(BULK.bytes);
 }
 
+pub(crate) fn proxy_paces_only_a_far_client(site: &mut Site) {
+    let [far, ..] = site.routed_clients();
+    let mut route = Route::new(site, "TCP", Mode::Proxy);
+    route.inherits_mode = false;
+    route.serve(site);
+    // The client never reads the echo, so the proxy's socket fills up. Returns what `ss` shows of that socket.
+    let send_until = |client: Client, what: &str, is_reached: fn(&str) -> bool| {
+        let mut connection = client.connect(site, &route, IPV4).expect("a connection");
+        connection.stream.set_nonblocking(true).expect("an option");
+        let list = format!("ss -Htni 'sport = :{} and dst {}'", route.port, connection.client);
+        wait::until(what, || {
+            while connection.stream.write(&[0; 65_536]).is_ok() {}
+            let socket = NODES.map(|node| site.lab.must(node, &list)).concat();
+            if is_reached(&socket) { Ok(socket) } else { Err(socket) }
+        })
+    };
+    // A maximum pacing rate follows the current one after a slash.
+    let is_paced = |socket: &str| socket.contains("bps/");
+    let is_blocked = |socket: &str| socket.contains("backoff:") && socket.contains("notsent:");
+    send_until(far, "the far client is paced", is_paced);
+    let near = send_until(
+        site.client(Link::Near),
+        "the near client's window is closed",
+        is_blocked,
+    );
+    assert!(!is_paced(&near), "{near}");
+}
+
 pub(crate) fn handshake_of_the_proxy_outlasts_a_change_of_mode(site: &Site) {
     let [far, ..] = site.routed_clients();
     let mut route = Route::new(site, "TCP", Mode::Proxy);
