@@ -218,16 +218,17 @@ fn a_stale_handshake_from_a_peer_fails_no_endpoint() {
             new.forwarder.activate();
         }
         new.pull_from(&peer);
+        let reply = tcp((endpoint, source, IN), "", (501, Some(101)), &[]);
         if is_upgrade {
-            let reply = tcp((endpoint, source, IN), "", (501, Some(101)), &[]);
             assert_eq!(new.run(&reply).action, DROP, "it has no mapping");
         } else {
-            until("the handshake is listed", || new.state(client));
+            // It is never listed if loading the program has taken longer than a handshake may, as in an emulated guest.
             until("it is given up", || new.state(client).is_none().then_some(()));
             // The sweep has run by the time it reports another flow.
             connect(&new, crate::bed::client(true, 2), vip);
             new.wait_for(Event::Opened);
             assert!(!new.events().contains(&Event::Closed(Reason::ConnectFailed)));
+            assert_eq!(new.run(&reply).action, REDIRECT, "it has the peer's mapping");
         }
     }
 }
