@@ -13,6 +13,8 @@
 //! - Unless it is flushed it writes a whole segment with one call, which keeps a core from relay threads for
 //!   milliseconds. The log is synced as it is written; a snapshot is flushed bit by bit, while it is written and while
 //!   it is removed.
+//! - It leaves old pages and write buffers, a segment each, in a list of the calling thread, which may not call it again for months.
+//!   [`EpochFlush`] frees them.
 //! - It may panic when its files are corrupt; [`Database::open`] turns that into an error.
 
 mod compaction;
@@ -63,6 +65,19 @@ struct Trees {
     log: sled::Tree,
     meta: sled::Tree,
     snapshot: sled::Tree,
+    /// Last, because closing the database leaves garbage too.
+    garbage: EpochFlush,
+}
+
+/// When dropped, frees what sled has retired on this thread. sled reclaims memory by epochs, which hardly advance on a quiet node.
+#[derive(Clone)]
+struct EpochFlush;
+
+impl Drop for EpochFlush {
+    fn drop(&mut self) {
+        // The first flush moves the thread's garbage to the global list, where it expires after two more epochs.
+        (0..3).for_each(|_| sled::crossbeam_pin().flush());
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -142,12 +157,8 @@ impl Database {
         &self,
         index: u64,
     ) -> io::Result<impl Iterator<Item = io::Result<(u64, Bytes)>> + use<>> {
-        let range = self.trees()?.log.range(index.to_be_bytes()..);
-        Ok(Joined {
-            pieces: range,
-            next: None,
-        }
-        .map(|joined| {
+        let Trees { log, garbage, .. } = self.trees()?;
+        Ok(Joined::new(log.range(index.to_be_bytes()..), garbage).map(|joined| {
             let (key, record) = joined?;
             let index = key.as_slice().try_into().map(u64::from_be_bytes);
             index
@@ -184,14 +195,15 @@ impl Database {
 
     /// Reads a chunk of a snapshot.
     pub(crate) fn chunk(&self, snapshot: u64, chunk: u32) -> io::Result<Option<Bytes>> {
-        let pieces = self.trees()?.snapshot.scan_prefix(chunk_key(snapshot, chunk));
-        let mut joined = Joined { pieces, next: None };
+        let trees = self.trees()?;
+        let mut joined = Joined::new(trees.snapshot.scan_prefix(chunk_key(snapshot, chunk)), trees.garbage);
         Ok(joined.next().transpose()?.map(|(_, bytes)| bytes))
     }
 
     /// Deletes every snapshot that is not in `keep`.
     pub(crate) fn remove_other_snapshots(&self, keep: &BTreeSet<u64>) -> io::Result<()> {
-        let tree = self.trees()?.snapshot;
+        let trees = self.trees()?;
+        let tree = &trees.snapshot;
         let mut next = tree.first()?;
         let mut removed = 0_usize;
         while let Some((key, _)) = next {
@@ -275,6 +287,7 @@ impl Trees {
             meta: database.open_tree("meta")?,
             snapshot: database.open_tree("snapshot")?,
             database,
+            garbage: EpochFlush,
         })
     }
 
@@ -288,8 +301,6 @@ impl Trees {
 
     fn sync(&self) -> io::Result<()> {
         self.database.flush()?;
-        // sled frees its write buffers, a segment each, by epochs, which hardly advance on a quiet node. It takes two.
-        (0..3).for_each(|_| sled::crossbeam_pin().flush());
         self.file.sync_data()
     }
 }
@@ -328,6 +339,18 @@ fn chunk_key(snapshot: u64, chunk: u32) -> [u8; 12] {
 struct Joined {
     pieces: sled::Iter,
     next: Option<(sled::IVec, sled::IVec)>,
+    /// sled also rewrites pages while it reads.
+    _garbage: EpochFlush,
+}
+
+impl Joined {
+    fn new(pieces: sled::Iter, garbage: EpochFlush) -> Joined {
+        Joined {
+            pieces,
+            next: None,
+            _garbage: garbage,
+        }
+    }
 }
 
 impl Iterator for Joined {
@@ -408,6 +431,39 @@ mod tests {
         database.put_chunk(1, 0, chunk).expect("written");
         let file = std::fs::read(dir.path().join("db")).expect("read");
         assert!(file.windows(chunk.len()).any(|bytes| bytes == chunk));
+    }
+
+    /// Snapshots and compactions run on threads of a pool, which live on without calling sled again.
+    #[test]
+    fn a_thread_keeps_no_garbage_after_a_call() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let database = Database::open(dir.path()).expect("opened");
+        database.put_entry(0, b"entry").expect("written");
+        let is_freed = |call: &mut dyn FnMut() -> io::Result<()>| {
+            let garbage = Arc::new(());
+            let left = Arc::downgrade(&garbage);
+            sled::crossbeam_pin().defer(move || drop(garbage));
+            call().expect("done");
+            // Another thread frees only what this one has given up. Those of sled and of other tests may hold an epoch back.
+            let collect = || {
+                (0..1_000_000).any(|_| {
+                    sled::crossbeam_pin().flush();
+                    std::thread::yield_now();
+                    left.strong_count() == 0
+                })
+            };
+            std::thread::scope(|scope| scope.spawn(collect).join().expect("no panic"))
+        };
+        assert!(is_freed(&mut || database.put_chunk(1, 0, b"chunk")));
+        assert!(is_freed(&mut || database.chunk(1, 0).map(drop)));
+        assert!(is_freed(&mut || database.remove_other_snapshots(&BTreeSet::new())));
+        assert!(is_freed(&mut || database.last_index_beyond(0, 0).map(drop)));
+        let mut entries = database.entries_from(0).expect("read");
+        assert!(entries.next().is_some());
+        let mut entries = Some(entries);
+        assert!(is_freed(&mut || entries.take().map(drop).ok_or_else(closed)));
+        assert!(is_freed(&mut || database.sync()));
+        assert!(is_freed(&mut || database.compact()));
     }
 
     #[test]
