@@ -176,7 +176,7 @@ fn help_examples_do_a_weeks_routine() {
     let [web, tunnels @ ..] = [http, ike, nat].map(|port| SocketAddr::from((floating, port)));
     let client = addresses.client(0);
 
-    shell.run(&(shell.example("pool create", "Create a pool") + " --announce None --forwarding Proxy"));
+    shell.run(&(shell.example("pool create", "Create an address pool") + " --announce None --forwarding Proxy"));
     assert_eq!(shell.follow("expose", "Add a service").trim(), web.to_string());
     let printed = shell.follow("expose", "Keep each IPsec client");
     assert!(

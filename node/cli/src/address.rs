@@ -29,7 +29,7 @@ const POLL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Task {
-    /// List floating addresses with their pool, users, owner and last move
+    /// List floating addresses with their address pool, users, owner and last move
     List(OutputArg),
     /// Move a Layer2 or Hook address to another node, and report the effect on its clients
     Move {

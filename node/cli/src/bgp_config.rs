@@ -46,7 +46,7 @@ pub(crate) struct BgpArgs {
     /// Allow peers that are up to this many hops away. Default: directly connected peers only
     #[arg(long, value_name = "TTL", value_parser = clap::value_parser!(u8).range(1..))]
     multihop: Option<u8>,
-    /// Community to attach to the addresses of all pools, or of one: ASN:N, a large community A:B:C, no-export or no-advertise;
+    /// Community to attach to all address pools, or to one: ASN:N, a large community A:B:C, no-export or no-advertise;
     /// repeat it for several
     #[arg(long, value_name = "[POOL=]COMMUNITY")]
     community: Vec<PoolCommunity>,

@@ -63,7 +63,7 @@ pub(super) struct ExposeArgs {
     /// Also route QUIC (HTTP/3) with the names of --sni, from the same UDP port to the same endpoints
     #[arg(long, requires = "sni")]
     quic: bool,
-    /// IP address to listen on, or the name of an IPAddressPool; repeatable. Default: an address from a pool with
+    /// IP address to listen on, or the name of an IPAddressPool; repeatable. Default: one from an address pool with
     /// autoAssign, which is shared with other services if none is free; or else the nodes' own
     #[arg(long = "address", value_name = "ADDRESS", value_parser = NonEmptyStringValueParser::new())]
     addresses: Vec<String>,

@@ -19,7 +19,7 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 pub(super) enum Task {
     /// Print manifests for the services of an HAProxy configuration; exits with 7 if a service is left out
     Haproxy(Proxy),
-    /// Print pools and forwarded routes for a keepalived configuration; exits with 7 if a service is left out
+    /// Print address pools and forwarded routes for a keepalived configuration; exits with 7 if a service is left out
     Keepalived {
         /// keepalived configuration file, or - for standard input
         file: PathBuf,
@@ -31,7 +31,7 @@ pub(super) enum Task {
     },
     /// Print manifests for the stream servers of an nginx configuration; exits with 7 if a service is left out
     Nginx(Proxy),
-    /// Print pools for MetalLB's pools and advertisements; exits with 7 if a pool is left out
+    /// Print address pools for MetalLB's address pools and advertisements; exits with 7 if one is left out
     Metallb {
         /// YAML file with MetalLB's resources or ConfigMap, or - for standard input
         file: PathBuf,

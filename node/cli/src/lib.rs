@@ -117,7 +117,7 @@ enum Command {
         #[command(subcommand)]
         task: kubernetes::Task,
     },
-    /// Print the BIRD or FRR configuration that announces the addresses of BGP pools
+    /// Print the BIRD or FRR configuration that announces the address pools that use BGP
     BgpConfig(BgpConfigArgs),
     #[command(flatten)]
     Objects(objects::Task),

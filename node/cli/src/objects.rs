@@ -66,7 +66,7 @@ pub(super) enum Task {
         #[command(flatten)]
         args: ban::UnbanArgs,
     },
-    /// Create, list and change pools of floating addresses
+    /// Create, list and change address pools, which hold the floating addresses
     Pool {
         #[command(flatten)]
         server: ServerArgs,

@@ -17,9 +17,9 @@ pub(super) const MANAGER: &str = "guideway-pool";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Task {
-    /// Create a pool of floating addresses, on which connections survive the loss of a node where they can
+    /// Create an address pool. Its addresses move to another node when one is lost, and forwarded connections survive that
     Create(CreateArgs),
-    /// Add addresses to a pool
+    /// Add addresses to an address pool
     Add {
         /// Name of the IPAddressPool
         #[arg(value_parser = NonEmptyStringValueParser::new())]
@@ -28,7 +28,7 @@ pub(super) enum Task {
         #[arg(required = true, value_delimiter = ',', value_parser = address_range)]
         addresses: Vec<AddressRange>,
     },
-    /// Change the forwarding mode of a pool's routes that set none; open connections keep theirs
+    /// Change the forwarding mode of an address pool's routes that set none; open connections keep theirs
     Set {
         /// Name of the IPAddressPool
         #[arg(value_parser = NonEmptyStringValueParser::new())]
@@ -37,14 +37,14 @@ pub(super) enum Task {
         #[arg(long, value_name = "MODE", value_parser = ["Auto", "Proxy"])]
         forwarding: String,
     },
-    /// List the pools, with their addresses and how many are in use
+    /// List the address pools, with their addresses and how many are in use
     List(OutputArg),
-    /// Remove unused addresses from a pool, or delete an unused pool
+    /// Remove unused addresses from an address pool, or delete an unused address pool
     Remove {
         /// Name of the IPAddressPool
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         name: String,
-        /// Entries of the pool, as `guideway pool list` shows them. Default: the whole pool
+        /// Entries of the address pool, as `guideway pool list` shows them. Default: the whole address pool
         #[arg(value_delimiter = ',', value_parser = address_range)]
         addresses: Vec<AddressRange>,
     },

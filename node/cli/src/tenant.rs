@@ -56,11 +56,11 @@ pub(super) struct CreateArgs {
     /// Role in the namespace. Default: edit
     #[arg(long, value_name = "ROLE", value_parser = ["edit", "admin"])]
     role: Option<String>,
-    /// IPAddressPool whose addresses the tenant may listen on; repeatable. Default: every pool with sharing: SameNamespace
+    /// IPAddressPool whose addresses the tenant may listen on; repeatable. Default: every address pool with sharing: SameNamespace
     #[arg(long = "pool", value_name = "POOL", value_parser = NonEmptyStringValueParser::new())]
     pools: Vec<String>,
     /// Address, range or CIDR of the tenant's endpoints; repeatable. Default: all but loopback and link-local addresses. Those of
-    /// nodes and pools are never allowed
+    /// nodes and address pools are never allowed
     #[arg(long, value_name = "CIDR", value_parser = super::pool::address_range)]
     endpoints: Vec<AddressRange>,
     /// Forwarding mode to allow beside Proxy; repeatable
