@@ -23,7 +23,7 @@ export function OverviewPage() {
       <PageHead title="Overview" command={`guideway status\nguideway stats${within(namespace)}`} />
       <TrafficTiles>
         {nodes && (
-          <Stat label="Nodes" bad={ready.length < nodes.length || !hasLeader} note={<a href="#/cluster">{note}</a>}>
+          <Stat label="Ready nodes" bad={ready.length < nodes.length || !hasLeader} note={<a href="#/cluster">{note}</a>}>
             {ready.length} of {nodes.length}
           </Stat>
         )}
