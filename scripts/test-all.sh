@@ -11,12 +11,15 @@ all_parts=(
   kernel-bonds kernel-links kernel-6.1 kernel-6.12 ansible-2.14 ansible-2.19 keycloak rest
 )
 
+# A failure does not hide the results of the later commands.
 part_crates() {
-  run_tests --profile part-crates
-  scripts/ui.sh --test
-  cargo test --workspace --doc --locked --quiet
+  local code=0
+  run_tests --profile part-crates || code=1
+  scripts/ui.sh --test || code=1
+  cargo test --workspace --doc --locked --quiet || code=1
   # Naming an example gives cargo doc the features of the development dependencies, so that it reuses what clippy has checked.
-  RUSTDOCFLAGS='-D warnings' cargo doc --profile test --workspace --no-deps --lib --bins --example schemas --locked
+  RUSTDOCFLAGS='-D warnings' cargo doc --profile test --workspace --no-deps --lib --bins --example schemas --locked || code=1
+  return "$code"
 }
 
 part_forwarding() {
