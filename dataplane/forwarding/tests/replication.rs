@@ -324,6 +324,43 @@ fn a_late_ack_through_another_node_does_not_undo_the_fin() {
     assert_eq!(second.state(client), Some(SessionState::HalfClosed));
 }
 
+/// During a partition node 2 takes a connection over, which then ends on node 1. Node 1 has forgotten it when it hears of the takeover.
+#[test]
+fn a_takeover_during_a_partition_does_not_bring_a_closed_session_back() {
+    let (vip, pool) = (vip(true), pool(true, &[1], mode(ForwardingMode::Nat)));
+    let [first, second] = active_active(&plan(socket(true, Protocol::Tcp), pool, ClientSettings::default()));
+    // The second round comes after the time in which a node passes on every close because of its snapshot.
+    for (round, hears_of_close_first) in [(1, false), (2, true)] {
+        let wait_for = |node: &Node, event| {
+            let count = || node.events().into_iter().filter(|seen| *seen == event).count();
+            until("the event", || (count() >= round as usize).then_some(()));
+        };
+        let client = client(true, round);
+        let (source, endpoint) = connect(&first, client, vip);
+        wait_for(&first, Event::Opened);
+        second.pull_from(&first);
+        let ack = tcp((client, vip, IN), "", (101, Some(501)), &[]);
+        second.forward(&ack);
+        wait_for(&second, Event::Resumed);
+        first.forward(&tcp((client, vip, IN), "R", (101, None), &[]));
+        wait_for(&first, Event::Closed(Reason::ClientRst));
+        // A reset with a wrong number is forwarded, and does not prolong the flow.
+        let stray = tcp((endpoint, source, IN), "R", (9999, None), &[]);
+        until("it is forgotten", || (first.run(&stray).action == DROP).then_some(()));
+
+        first.pull_from(&second);
+        if hears_of_close_first {
+            second.pull_from(&first);
+        }
+        first.forward(&ack);
+        wait_for(&first, Event::Resumed);
+        second.pull_from(&first);
+        first.pull_from(&second);
+        let states = [&first, &second].map(|node| node.state(client));
+        assert_eq!(states, [None, None], "round {round}");
+    }
+}
+
 #[test]
 fn records_of_different_clients_have_different_source_ports() {
     let nodes = pair(true, Protocol::Tcp);

@@ -30,9 +30,11 @@ impl FlowTable {
         offset: i64,
         own: Option<u32>,
     ) -> u64 {
-        // Of the changes to one flow, only the last counts.
+        // Of the changes to one flow, only the last counts. But a close is final unless it is a timeout: a peer that has forgotten the flow
+        // may have got it back from this node.
+        let is_final = |flow: &Flow| flow.has(flag::CLOSED) && !flow.has(flag::EXPIRED);
         let mut flows: Vec<&Flow> = flows.iter().rev().collect();
-        flows.sort_by_cached_key(|flow| flow.mapping.id);
+        flows.sort_by_cached_key(|flow| (flow.mapping.id, !is_final(flow)));
         flows.dedup_by_key(|flow| flow.mapping.id);
         flows.sort_by_cached_key(|flow| flow.created);
         let mut finds: Vec<Operation> = flows
@@ -123,12 +125,14 @@ impl FlowTable {
         if remote.has(flag::CLOSED) {
             added |= remote.flags & (flag::CLOSED | flag::ABORTED);
             cell.seen.store(now(), Relaxed);
+            // After a partition, peers that have forgotten the flow get it back from this node's reports of a takeover.
+            let has_reported_takeover = own.term > 0 && tracked.reported > 0;
             tracked.reported = tenths(now());
             let lingers = remote.is_tcp() && !remote.has(flag::HALF_OPEN);
             if !lingers || own.has(flag::COUNTED) {
                 operations.push(Operation::on(if lingers { Code::Release } else { Code::Unlink }, slot));
             }
-            if self.stream.snapshot_read.is_some_and(|read| now() < read + RELAY) {
+            if has_reported_takeover || self.stream.snapshot_read.is_some_and(|read| now() < read + RELAY) {
                 self.stream.log.push(now(), *remote);
             }
         }
