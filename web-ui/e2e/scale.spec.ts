@@ -54,17 +54,6 @@ async function populate(): Promise<void> {
   }
 }
 
-/** A worker records 128 closed sessions of a route between two flushes, so the first thousand are closed in smaller batches. */
-async function closeSessions(): Promise<void> {
-  const batch = 125;
-  const recorded = (): number => (JSON.parse(demo.kubectl(["get", "--raw", "/apis/guideway.dev/v1alpha1/closedsessions?limit=1000"])) as { items: unknown[] }).items.length;
-  for (let closed = batch; closed <= 1_000; closed += batch) {
-    for (const socket of sockets.slice(closed - batch, closed)) socket.end();
-    await expect.poll(recorded).toBeGreaterThanOrEqual(closed);
-  }
-  for (const socket of sockets.slice(1_000)) socket.end();
-}
-
 const open = (page: Page, place: string) => page.goto(`${demo.dashboard}#/${place}`);
 
 async function expectBounded(page: Page, name: string): Promise<void> {
@@ -131,7 +120,7 @@ async function checkSessionLists(page: Page): Promise<void> {
   await page.getByRole("searchbox", { name: "Search sessions" }).fill("127.22.0.7");
   await expect(page.getByTestId("total")).toHaveText(`${EACH} active sessions`);
 
-  await closeSessions();
+  for (const socket of sockets) socket.end();
   await expect(page.getByTestId("total")).toHaveText("0 active sessions");
   await open(page, "closed");
   const closed = page.getByRole("table", { name: "Closed sessions" }).getByText(/^127\.22\.0\.\d+:\d+$/);

@@ -1,6 +1,6 @@
 //! Traffic statistics with their history, and recently closed sessions.
 //!
-//! A worker counts in its own [`TrafficCounters`], without locks or allocation, and flushes them to the node's
+//! A worker counts in its own [`TrafficCounters`], without locks, and flushes them to the node's
 //! [`TrafficRegistry`] together with its metrics, four times a second. There is no background thread: the history is
 //! written by those flushes, and a step without one had no traffic.
 

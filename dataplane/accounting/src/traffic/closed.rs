@@ -26,8 +26,8 @@ use crate::shares::charged;
 /// Records per class. Beyond it, records are evicted until three quarters remain.
 pub(super) const CAPACITY: usize = 4096;
 
-/// Records per class that a worker keeps for a listener and route between two flushes. Beyond it the oldest is dropped.
-const PENDING_CAPACITY: usize = 128;
+/// A worker's buffer shrinks to this many records at a flush, so that a burst does not hold memory.
+const RETAINED_CAPACITY: usize = 128;
 
 const CLASSES: usize = 3;
 
@@ -80,7 +80,7 @@ pub struct ClosedRecord {
     pub performance: Performance,
 }
 
-/// One worker's records of a listener and route that are not flushed yet. The buffers are reused.
+/// One worker's records of a listener and route that are not flushed yet: the newest [`CAPACITY`] of each class.
 #[derive(Debug, Default)]
 pub(super) struct PendingRecords([VecDeque<ClosedRecord>; CLASSES]);
 
@@ -178,7 +178,7 @@ impl ClosedRecord {
 impl PendingRecords {
     pub(super) fn push(&mut self, record: ClosedRecord) {
         let queue = &mut self.0[record.class() as usize];
-        if queue.len() == PENDING_CAPACITY {
+        if queue.len() == CAPACITY {
             queue.pop_front();
         }
         queue.push_back(record);
@@ -204,6 +204,8 @@ impl ClosedLog {
             if queues.len > CAPACITY {
                 queues.evict();
             }
+            drop(queues);
+            records.shrink_to(RETAINED_CAPACITY);
         }
     }
 

@@ -89,6 +89,20 @@ fn successes_denials_and_other_routes_do_not_evict_a_failure() {
 }
 
 #[test]
+fn a_burst_between_two_flushes_is_listed_up_to_the_capacity() {
+    for burst in [CAPACITY, 3 * CAPACITY] {
+        let (registry, counters) = (TrafficRegistry::new(), TrafficCounters::default());
+        for port in (1..).take(burst) {
+            counters.record(ClosedRecord::new(Protocol::Tcp, address(port), CloseReason::NoEndpoint));
+        }
+        counters.flush(&names("db"), None, &registry, now());
+        let listed = closed(&registry, ClosedField::Error(true));
+        let oldest = listed.iter().map(|session| usize::from(session.client.port())).min();
+        assert_eq!((listed.len(), oldest), (CAPACITY, Some(burst - CAPACITY + 1)));
+    }
+}
+
+#[test]
 fn closed_sessions_are_bounded_with_more_routes_than_records() {
     let registry = TrafficRegistry::new();
     for number in 0..=CAPACITY {
