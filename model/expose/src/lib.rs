@@ -70,7 +70,7 @@ pub enum Error {
         rule: String,
     },
     /// One of the names is taken by an object without the label.
-    #[error("{object} exists and is not part of an exposed service; choose another name")]
+    #[error("{object} exists and is not part of an exposed service; choose another name, or change that object itself")]
     NameTaken {
         /// Such as `backend/db`.
         object: String,

@@ -90,6 +90,10 @@ impl Service {
                 "`guideway apply` manages this service; remove the setting from its file, and apply that with --prune";
             return Err(invalid("reset", rule));
         }
+        // Every service has these two. If they come from manifests, an update must not be judged as an incomplete new service.
+        let is_required = |one: &&Value| one["kind"] == "Backend" || one["kind"] == "Gateway";
+        let has_name = |one: &&Value| one["metadata"]["name"] == self.name.as_str();
+        self.check_names(objects.iter().filter(is_required).filter(has_name))?;
         self.fill_omitted(&stored)?;
         self.complete()?;
         let wanted = self.objects();
@@ -98,16 +102,7 @@ impl Service {
                 .iter()
                 .any(|one| manifest::reference(one) == manifest::reference(object))
         };
-        let is_foreign = |object: &&Value| object["metadata"]["labels"][LABEL] != self.name.as_str();
-        if let Some(taken) = objects
-            .iter()
-            .filter(is_foreign)
-            .filter(|one| is_wanted(one))
-            .map(manifest::reference)
-            .min()
-        {
-            return Err(Error::NameTaken { object: taken });
-        }
+        self.check_names(objects.iter().filter(|one| is_wanted(one)))?;
         let certificate = Some(stored.certificate).filter(|one| !one.is_null() && self.reset.contains(&Setting::Acme));
         let obsolete = certificate
             .into_iter()
@@ -125,6 +120,13 @@ impl Service {
             advice: advice.map(str::to_owned).collect(),
             objects: wanted,
         })
+    }
+
+    /// Fails unless all of these stored objects belong to the service.
+    fn check_names<'a>(&self, objects: impl Iterator<Item = &'a Value>) -> Result<(), Error> {
+        let foreign = objects.filter(|object| object["metadata"]["labels"][LABEL] != self.name.as_str());
+        let taken = foreign.map(manifest::reference).min();
+        taken.map_or(Ok(()), |object| Err(Error::NameTaken { object }))
     }
 
     fn fill_omitted(&mut self, stored: &Stored<'_>) -> Result<(), Error> {

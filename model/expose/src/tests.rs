@@ -81,6 +81,21 @@ fn objects_of_other_owners_are_not_overwritten() {
 }
 
 #[test]
+fn an_update_of_objects_from_manifests_names_the_object() {
+    let stored = ["Gateway", "Backend"].map(|kind| json!({"kind": kind, "metadata": {"name": "db"}}));
+    for spec in [
+        json!({"weights": {"10.0.0.1": 3}}),
+        json!({"addEndpoints": ["10.0.0.2:80"]}),
+        json!({"removeEndpoints": ["10.0.0.1"]}),
+        json!({"affinity": true}),
+    ] {
+        let object = "backend/db".to_owned();
+        let error = plan("shop", "db", &spec, &stored).expect_err("taken");
+        assert_eq!(error, Error::NameTaken { object }, "{spec}");
+    }
+}
+
+#[test]
 fn a_well_known_port_gets_advice_until_it_is_followed() {
     let advice = |spec| db(spec).expect("a plan").advice.join("\n");
     let two = ["10.0.0.1", "10.0.0.2"];
