@@ -78,12 +78,6 @@ pub(crate) fn proxied_tls_connections_spread(site: &mut Site) {
     let mut route = Route::with_preamble(site, Preamble::ClientHello).with_servers(site);
     route.mode = Mode::Proxy;
     let clients = skew(site, &mut route);
-    // The Rebalance would count a probe that is still closing, and wait for it to reconnect.
-    let selector = format!("fieldSelector=spec.listener.name%3D{}", route.name);
-    let path = format!("/apis/guideway.dev/v1alpha1/sessions?{selector}");
-    wait::until_equal("the number of sessions", &Ok(2 * CLIENTS), || {
-        site.lab.api(1).list(&path, 1000).map(|sessions| sessions.len())
-    });
     rebalance(site, 1, &route);
     let status = wait_for(site, 1, &route, "Balanced");
     assert!((MINIMUM..=MINIMUM * 12 / 10).contains(&clients.losses()), "{status}");

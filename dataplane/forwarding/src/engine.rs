@@ -63,6 +63,7 @@ use self::program::Program;
 pub(crate) use self::proxy_sources::ProxySources;
 pub(crate) use self::routes::Routes;
 use self::running::Running;
+use self::second_chance::Announcers;
 pub(crate) use self::services::{AutoKey, Services};
 use self::tickles::Tickles;
 use crate::connections::SharedList;
@@ -87,6 +88,7 @@ pub(crate) struct Inputs {
     pub(crate) proxied: BTreeSet<(Arc<ListenerName>, SocketAddr)>,
     /// The addresses that this node holds, or has held and may have proxied connections on.
     pub(crate) local: BTreeSet<IpAddr>,
+    announcers: Announcers,
     /// Listeners whose ports the proxy could not bind. They get no new flows.
     pub(crate) unbound: BTreeSet<SocketKey>,
     /// Listeners that leave their port's socket to a service of the host, and so have no proxy.
@@ -179,6 +181,7 @@ impl Engine {
                 avoided: BTreeSet::new(),
                 proxied: BTreeSet::new(),
                 local: BTreeSet::new(),
+                announcers: Announcers::default(),
                 unbound: BTreeSet::new(),
                 kernel_only: BTreeSet::new(),
                 refusals: BTreeMap::new(),

@@ -175,6 +175,13 @@ impl Forwarder {
         engine.reconcile(false);
     }
 
+    /// Replaces the peers that are to announce each BGP address. They get its second chances before they report that they have it.
+    pub fn set_announcers(&self, announcers: BTreeSet<(NodeId, IpAddr)>) {
+        let mut engine = self.shared.engine();
+        engine.set_announcers(announcers);
+        engine.reconcile(false);
+    }
+
     /// Replaces the clients that get no new flow, and blocks until the kernel has them. Existing flows are unaffected.
     pub fn set_bans(&self, bans: Arc<BanTable>) {
         self.shared.engine().set_bans(bans);

@@ -20,6 +20,7 @@ mod races;
 mod released;
 mod replication;
 mod resets;
+mod second_chance;
 mod selection;
 mod sources;
 mod traces;

@@ -108,6 +108,21 @@ pub(crate) fn cluster(state: &State, node: NodeId, view: &View, resolved: &BTree
     }
 }
 
+/// Each BGP address with each other node that is expected to announce it.
+fn announcers(state: &State, node: NodeId) -> BTreeSet<(NodeId, IpAddr)> {
+    let excluded: BTreeSet<NodeId> = (state.draining_nodes().map(|(drained, _)| drained))
+        .chain([node])
+        .collect();
+    let mut announcers = BTreeSet::new();
+    for assignment in state.address_assignments() {
+        if !assignment.announce.has_owner() {
+            let peers = assignment.order.iter().filter(|peer| !excluded.contains(peer));
+            announcers.extend(peers.map(|peer| (*peer, assignment.address)));
+        }
+    }
+    announcers
+}
+
 /// Runs until consensus or the forwarder has ended.
 pub(crate) async fn follow(
     consensus: Consensus,
@@ -150,6 +165,7 @@ pub(crate) async fn follow(
         let update = move || {
             follow_level(&own, &state);
             if let Some(cluster) = cluster {
+                own.forwarder.set_announcers(announcers(&state, node));
                 own.forwarder.set_cluster(cluster);
                 own.update_failures();
             }

@@ -344,6 +344,7 @@ impl Engine {
         }
         let has_more = peer.follow_proxy(proxied.flatten(), &mut header.status) || header.has_more;
         self.is_stale |= peer.status != header.status;
+        self.inputs.announcers.confirm(node, &header.status);
         (peer.status, peer.cursor, peer.floor, peer.answered) = (header.status, header.next, header.floor, Some(now()));
         let written = running.program.program_sender(node, peer, is_new_session);
         running.program.has_failed |= written.is_err();

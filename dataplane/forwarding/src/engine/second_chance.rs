@@ -10,7 +10,36 @@ use super::{Engine, Inputs, PeerProbes, Routes};
 use crate::abi::Hop;
 use crate::stream::Status;
 
+/// The peers that are to announce each BGP address. All nodes announce a new address within a moment, and the router rehashes with each
+/// announcement, before a peer's status can say that it has the address.
+#[derive(Default)]
+pub(super) struct Announcers {
+    all: BTreeSet<(NodeId, IpAddr)>,
+    /// Those whose status has not had the address yet. From then on the status alone counts, so that a peer can leave the ring.
+    unconfirmed: BTreeSet<(NodeId, IpAddr)>,
+}
+
+impl Announcers {
+    pub(super) fn confirm(&mut self, node: NodeId, status: &Status) {
+        (self.unconfirmed).retain(|(peer, address)| *peer != node || !status.local.contains(address));
+    }
+}
+
 impl Engine {
+    pub(crate) fn set_announcers(&mut self, all: BTreeSet<(NodeId, IpAddr)>) {
+        let announcers = &mut self.inputs.announcers;
+        if announcers.all == all {
+            return;
+        }
+        announcers.unconfirmed.retain(|pair| all.contains(pair));
+        announcers.unconfirmed.extend(all.difference(&announcers.all));
+        announcers.all = all;
+        for (node, peer) in &self.inputs.peers {
+            announcers.confirm(*node, &peer.status);
+        }
+        self.is_stale = true;
+    }
+
     /// Whether every other node would pass this one the packets of its proxied connections.
     pub(crate) fn has_second_chance(&mut self) -> bool {
         let (inputs, Some(running)) = (&self.inputs, self.running.as_mut()) else {
@@ -44,8 +73,8 @@ impl PeerProbes {
         address: IpAddr,
         interface: Option<u32>,
     ) -> (u32, Hop) {
-        self.ring(routes, inputs, address.is_ipv4(), interface, |peer| {
-            peer.local.contains(&address)
+        self.ring(routes, inputs, address.is_ipv4(), interface, |node, peer| {
+            peer.local.contains(&address) || inputs.announcers.unconfirmed.contains(&(node, address))
         })
     }
 
@@ -56,12 +85,12 @@ impl PeerProbes {
         inputs: &Inputs,
         is_ipv4: bool,
         interface: Option<u32>,
-        is_candidate: impl Fn(&Status) -> bool,
+        is_candidate: impl Fn(NodeId, &Status) -> bool,
     ) -> (u32, Hop) {
         let mut ring: Vec<(NodeId, Hop, PathState)> = Vec::new();
         for (node, peer) in &inputs.peers {
             if peer.status.is_running
-                && is_candidate(&peer.status)
+                && is_candidate(*node, &peer.status)
                 && let Some(hop) = routes.hop_to(&peer.status, is_ipv4, interface)
             {
                 let on = |interface| self.state(*node, Path::Segment(interface));

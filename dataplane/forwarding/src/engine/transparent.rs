@@ -180,8 +180,9 @@ impl ReturnPaths {
         for endpoint in Vec::from_iter(self.endpoints().copied()) {
             let (host, first) = (endpoint.address.ip(), endpoint.address.port());
             let interface = program.routes.path(host).map(|path| path.hop.ifindex);
-            let (candidates, next) = *(rings.entry((host.is_ipv4(), interface)))
-                .or_insert_with(|| peer_probes.ring(&mut program.routes, inputs, host.is_ipv4(), interface, |_| true));
+            let (candidates, next) = *(rings.entry((host.is_ipv4(), interface))).or_insert_with(|| {
+                peer_probes.ring(&mut program.routes, inputs, host.is_ipv4(), interface, |_, _| true)
+            });
             let key = match first == endpoint.last_port {
                 true => Key::new(endpoint.address, FOR_PORT),
                 false => Key::new(SocketAddr::new(host, 0), FOR_PORTS),
