@@ -213,7 +213,7 @@ impl Log {
         self.changes.push_back((now, flow));
     }
 
-    /// A peer that returns from a partition needs the closes that it has missed, which a snapshot lacks.
+    /// A peer that returns from a partition needs the closes that it has missed, and a snapshot has only the latest.
     pub(crate) fn keep_for_absent_peer(&mut self, now: i64) {
         self.kept_until = now + LOG_AGE;
     }

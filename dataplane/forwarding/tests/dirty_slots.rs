@@ -26,13 +26,18 @@ fn array<T: aya::Pod>(node: &Node, name: &str) -> Array<MapData, T> {
     Array::try_from(Map::Array(MapData::from_id(id).expect("root"))).expect("an array")
 }
 
+/// Reads the flags of the first slot, which are 0 while it is free.
+pub(crate) fn first_slot_flags(node: &Node) -> impl Fn() -> u32 + use<> {
+    let flows = array::<[u8; FLOW_BYTES]>(node, "flows");
+    move || u32::from_ne_bytes(flows.get(&0, 0).expect("a slot")[FLAGS].try_into().expect("four bytes"))
+}
+
 /// Forwards a frame while the first flow is idle. Returns the dirty bits that it set, and the forwarded frame.
 fn marks(node: &Node, frame: &[u8]) -> (u64, Vec<u8>) {
-    let flows = array::<[u8; FLOW_BYTES]>(node, "flows");
+    let flags = first_slot_flags(node);
     let mut dirty = array::<u64>(node, "dirty_slots");
     until("the sweep has visited the flow", || {
-        let flags = flows.get(&0, 0).expect("a slot")[FLAGS].try_into().expect("four bytes");
-        (u32::from_ne_bytes(flags) & UNVISITED == 0).then_some(())
+        (flags() & UNVISITED == 0).then_some(())
     });
     // This stops the sweep.
     node.forwarder.stand_by();

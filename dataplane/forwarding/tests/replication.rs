@@ -15,6 +15,7 @@ use guideway_plan::session::SessionState;
 
 use crate::bed::frames::{IN, OUT, ends, syn, tcp, udp};
 use crate::bed::{DROP, Node, REDIRECT, active_active, client, host, mode, plan, pool, socket, until, vip};
+use crate::dirty_slots::first_slot_flags;
 use crate::packets::connect;
 
 /// Where the record is in its frame, which travels over IPv4.
@@ -169,14 +170,7 @@ fn the_next_process_has_the_flows_that_were_created_until_it_attached() {
     let [old, _] = pair(true, Protocol::Tcp);
     let early = connect(&old, client(true, 1), vip(true));
     connect(&old, client(true, 3), vip(true));
-    let (state, table) = old.forwarder.export().expect("descriptors");
-    let new = Node::start(1, 4096);
-    new.forwarder.take_over(&state, table).expect("the same version");
-    new.apply(&plan(
-        socket(true, Protocol::Tcp),
-        pool(true, &[1, 1], mode(ForwardingMode::Nat)),
-        ClientSettings::default(),
-    ));
+    let new = standing_by(&old, 1);
     let late = connect(&old, client(true, 2), vip(true));
     old.forward(&tcp((client(true, 3), vip(true), IN), "R", (101, None), &[]));
     old.wait_for(Event::Closed(Reason::ClientRst));
@@ -189,6 +183,55 @@ fn the_next_process_has_the_flows_that_were_created_until_it_attached() {
             Some(path)
         );
     }
+}
+
+/// The next process of a node, which has made its first copy of the flow table and stands by.
+fn standing_by(old: &Node, number: u8) -> Node {
+    let (state, table) = old.forwarder.export().expect("descriptors");
+    let new = Node::start(number, 4096);
+    new.forwarder.take_over(&state, table).expect("the same version");
+    let pool = pool(true, &[1, 1], mode(ForwardingMode::Nat));
+    new.apply(&plan(socket(true, Protocol::Tcp), pool, ClientSettings::default()));
+    new
+}
+
+#[test]
+fn a_slow_upgrade_does_not_bring_a_closed_session_back() {
+    let [old, _] = pair(true, Protocol::Tcp);
+    let clients = [1, 2].map(|number| client(true, number));
+    for client in clients {
+        connect(&old, client, vip(true));
+    }
+    let (flags, new) = (first_slot_flags(&old), standing_by(&old, 1));
+    old.forward(&tcp((clients[0], vip(true), IN), "R", (101, None), &[]));
+    until("the old process has forgotten it", || (flags() == 0).then_some(()));
+    new.enter();
+    new.forwarder.activate();
+    new.wait_for(Event::Resumed);
+    let states = clients.map(|client| new.state(client));
+    assert_eq!(states, [None, Some(SessionState::Established)]);
+}
+
+#[test]
+fn the_next_process_hears_of_a_close_since_the_last_pull() {
+    let [peer, old] = pair(true, Protocol::Tcp);
+    let clients = [1, 2].map(|number| client(true, number));
+    for client in clients {
+        connect(&peer, client, vip(true));
+    }
+    until("both sessions", || (peer.forwarder.session_count() == 2).then_some(()));
+    old.pull_from(&peer);
+    let new = standing_by(&old, 2);
+    new.forwarder.activate();
+    peer.forward(&tcp((clients[0], vip(true), IN), "R", (101, None), &[]));
+    peer.wait_for(Event::Closed(Reason::ClientRst));
+    new.pull_from(&peer);
+    // A packet makes the node take over a flow that it holds for open.
+    for client in clients {
+        new.run(&tcp((client, vip(true), IN), "", (101, Some(501)), &[]));
+    }
+    until("the takeover", || new.session(clients[1]));
+    assert_eq!(new.state(clients[0]), None);
 }
 
 /// Node 2 gets the record of a connection that ends on node 1, and nothing else.

@@ -279,10 +279,12 @@ impl Engine {
             header.status = running.status(&self.inputs);
             header.floor = running.program.kernel.state().sequence;
             if request.wants_flows && running.has_table() {
-                let (next, is_new) = running
-                    .flows
-                    .stream
-                    .read_stream(&running.program, request.cursor, &mut flows);
+                let (next, is_new) = running.flows.stream.read_stream(
+                    &running.program,
+                    number(self.inputs.config.node),
+                    request.cursor,
+                    &mut flows,
+                );
                 self.metrics.snapshots.increment(is_new.into());
                 header.has_more = next.snapshot.is_some() || next.position < running.flows.stream.log.end();
                 header.next = Some(next);

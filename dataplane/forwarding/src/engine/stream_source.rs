@@ -2,7 +2,7 @@
 
 use super::peers::is_open;
 use super::{Program, now, random};
-use crate::abi::Flow;
+use crate::abi::{Flow, flag};
 use crate::stream::{BATCH, Cursor, Log};
 
 /// Slots that one response scans for a snapshot.
@@ -25,10 +25,11 @@ impl StreamSource {
         }
     }
 
-    /// Returns the next cursor, and whether a snapshot has begun.
+    /// Returns the next cursor, and whether a snapshot has begun. `own` is this node's number.
     pub(super) fn read_stream(
         &mut self,
         program: &Program,
+        own: u32,
         cursor: Option<Cursor>,
         flows: &mut Vec<Flow>,
     ) -> (Cursor, bool) {
@@ -46,9 +47,13 @@ impl StreamSource {
         if let Some(first) = cursor.snapshot {
             self.snapshot_read = Some(now());
             let (used, most) = (program.kernel.used_slots(), flows.len() + BATCH);
+            // The reader may have the flow already, as after an in-place upgrade, and have missed its close.
+            let is_final_close =
+                |flow: &Flow| flow.carrier == own && flow.has(flag::CLOSED) && !flow.has(flag::EXPIRED);
+            let is_wanted = |flow: &Flow| is_open(flow) || is_final_close(flow);
             let mut slot = first;
             while slot < used.min(first.saturating_add(SCANNED)) && flows.len() < most {
-                flows.extend(program.kernel.slots.get(slot).map(|slot| slot.read()).filter(is_open));
+                flows.extend(program.kernel.slots.get(slot).map(|slot| slot.read()).filter(is_wanted));
                 slot += 1;
             }
             cursor.snapshot = (slot < used).then_some(slot);

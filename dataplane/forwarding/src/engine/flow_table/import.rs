@@ -4,6 +4,7 @@
 //! that are new since then are copied, because the lock is held and the lease runs out. The other changes follow in slices, before the
 //! first sweep.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -24,6 +25,8 @@ const MARGIN: i64 = 5 * SECOND;
 pub(in crate::engine) struct Import {
     /// When the copy of the previous process's table began.
     pub(in crate::engine) imported: i64,
+    /// The flows of that copy: the slot in that table, and the ID.
+    copied: Vec<(u32, u64)>,
     catch_up: Option<CatchUp>,
 }
 
@@ -39,12 +42,39 @@ impl Import {
         self.imported = now();
         // This table continues that one, so it has lost no flow.
         flows.created = i64::MIN;
-        import(flows, program, table, 0..table.len(), |slot| {
-            Some(slot.read()).filter(is_open)
+        import(flows, program, table, 0..table.len(), |index, flow| {
+            self.copied.extend(is_open(flow).then_some((index, flow.mapping.id)));
+            is_open(flow)
         });
     }
 
+    /// Closes the flows of the first copy that the previous process has closed and already forgotten.
+    fn close_forgotten(&mut self, flows: &mut FlowTable, program: &mut Program, table: &Slots) {
+        let is_forgotten = |(index, id): &(u32, u64)| {
+            let flow = table.get(*index).map(Slot::read);
+            flow.is_none_or(|flow| !flow.has(flag::USED) || flow.mapping.id != *id)
+        };
+        let copied = std::mem::take(&mut self.copied).into_iter();
+        let forgotten: BTreeSet<u64> = copied.filter(is_forgotten).map(|(_, id)| id).collect();
+        if forgotten.is_empty() {
+            return;
+        }
+        let own = (0..program.kernel.used_slots()).filter_map(|slot| program.kernel.slots.get(slot));
+        let closes: Vec<Flow> = (own.map(Slot::read))
+            .filter(|flow| is_open(flow) && forgotten.contains(&flow.mapping.id))
+            .map(|flow| Flow {
+                // The reason is unknown, so a peer that has seen later packets may overrule it.
+                flags: flow.flags | flag::CLOSED | flag::EXPIRED,
+                ..flow
+            })
+            .collect();
+        for slice in closes.chunks(SLICE as usize) {
+            flows.merge(program, slice, 0, None);
+        }
+    }
+
     pub(in crate::engine) fn begin_catch_up(&mut self, flows: &mut FlowTable, program: &mut Program, table: Slots) {
+        self.close_forgotten(flows, program, &table);
         self.catch_up = Some(CatchUp { table, next: 0 });
         for _ in 0..FIRST_SLICES {
             self.continue_catch_up(flows, program);
@@ -59,9 +89,7 @@ impl Import {
         let (next, since) = (first.saturating_add(SLICE), self.imported - MARGIN);
         // Idle flows too: the previous process may have got one from a peer since the first copy.
         let is_wanted = |flow: &Flow| is_open(flow) || (flow.has(flag::CLOSED) && flow.seen >= since);
-        import(flows, program, &table, first..next, |slot| {
-            Some(slot.read()).filter(is_wanted)
-        });
+        import(flows, program, &table, first..next, |_, flow| is_wanted(flow));
         self.catch_up = (next < table.len()).then_some(CatchUp { table, next });
         true
     }
@@ -70,8 +98,8 @@ impl Import {
 /// Copies the flows without which packets would be dropped, and those that get labels from the previous process.
 pub(in crate::engine) fn import_new(flows: &mut FlowTable, program: &mut Program, table: &Slots, since: i64) {
     let is_new = |flow: &Flow| flow.created >= since - MARGIN || flow.is_handed_over();
-    import(flows, program, table, 0..table.len(), |slot| {
-        Some(slot.read()).filter(|flow| is_open(flow) && is_new(flow))
+    import(flows, program, table, 0..table.len(), |_, flow| {
+        is_open(flow) && is_new(flow)
     });
 }
 
@@ -80,11 +108,14 @@ fn import(
     program: &mut Program,
     table: &Slots,
     slots: Range<u32>,
-    select: impl Fn(&Slot) -> Option<Flow>,
+    mut is_wanted: impl FnMut(u32, &Flow) -> bool,
 ) {
     for first in slots.step_by(SLICE as usize) {
-        let slice = (first..).take(SLICE as usize).map_while(|slot| table.get(slot));
-        let used = slice.filter(|slot| slot.flags.load(Relaxed) & flag::USED != 0);
-        flows.merge(program, &used.filter_map(&select).collect::<Vec<Flow>>(), 0, None);
+        let slice = (first..)
+            .take(SLICE as usize)
+            .map_while(|index| Some((index, table.get(index)?)));
+        let used = slice.filter(|(_, slot)| slot.flags.load(Relaxed) & flag::USED != 0);
+        let wanted = used.filter_map(|(index, slot)| Some(slot.read()).filter(|flow| is_wanted(index, flow)));
+        flows.merge(program, &wanted.collect::<Vec<Flow>>(), 0, None);
     }
 }

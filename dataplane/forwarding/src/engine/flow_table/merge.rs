@@ -123,7 +123,7 @@ impl FlowTable {
             operations.push(Operation::on(Code::Establish, slot));
         }
         if remote.has(flag::CLOSED) {
-            added |= remote.flags & (flag::CLOSED | flag::ABORTED);
+            added |= remote.flags & (flag::CLOSED | flag::ABORTED | flag::EXPIRED);
             cell.seen.store(now(), Relaxed);
             // After a partition, peers that have forgotten the flow get it back from this node's reports of a takeover.
             let has_reported_takeover = own.term > 0 && tracked.reported > 0;
