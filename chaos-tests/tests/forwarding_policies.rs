@@ -285,6 +285,8 @@ fn accept_limits(site: &Site, mode: Mode) {
         site,
         json!({"connection": {"acceptLimits": [{"name": "one", "connections": 1}]}}),
     );
+    // For a new route, `serve` holds a connection in each family at once, and one node may have both addresses.
+    route.apply(site);
     route.serve(site);
     let labels = [("gateway", route.name.as_str()), ("reason", "connection_limit")];
     let dropped = || site.sample(&NODES, "guideway_dataplane_sessions_closed_total", &labels);
