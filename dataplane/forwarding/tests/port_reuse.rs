@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use etherparse::{SlicedPacket, TransportSlice};
+use guideway_forwarding::{Event, Reason};
 use guideway_plan::Plan;
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::{ClientSettings, Entry, GuardSettings};
@@ -158,6 +159,31 @@ fn node_answers_the_syn_of_a_flow_whose_listener_is_proxied_now() {
         node.forward(&tcp((client, vip(true), IN), "R", (101, None), &[]));
         assert_eq!(node.run(&new_syn(client)).action, PASS);
     }
+}
+
+/// The router has rehashed, so the reset and the client's next SYN reach a node that does not carry the flow.
+#[test]
+fn reset_ends_the_session_although_a_syn_for_the_proxy_follows_at_once() {
+    let (nodes, client) = (active_active(&only(11, ForwardingMode::Nat)), client(true, 1));
+    let [carrier, other] = &nodes;
+    connect(carrier, client, vip(true));
+    carrier.wait_for(Event::Opened);
+    exchange(&nodes);
+    for node in &nodes {
+        node.apply(&only(11, ForwardingMode::Proxy));
+    }
+    // This stops the sweep.
+    other.forwarder.stand_by();
+    other.forward(&tcp((client, vip(true), IN), "R", (101, None), &[]));
+    assert_eq!(other.run(&new_syn(client)).action, PASS);
+    other.forwarder.activate();
+    until("the session ends", || {
+        exchange(&nodes);
+        carrier
+            .events()
+            .contains(&Event::Closed(Reason::ClientRst))
+            .then_some(())
+    });
 }
 
 #[test]

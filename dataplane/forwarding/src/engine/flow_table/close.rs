@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::tracked::{Tracked, tenths};
 use crate::abi::{Code, FROM_CLIENT, FROM_ENDPOINT, Flow, Operation, flag, mode};
 use crate::engine::services::Service;
-use crate::engine::{FlowTable, Inputs, Program, now};
+use crate::engine::{FlowTable, Inputs, Program, now, number};
 use crate::lifetime;
 use crate::lifetime::FlowSettings;
 use crate::session::{Event, Failure, Reason};
@@ -41,15 +41,28 @@ impl Inputs {
 }
 
 impl FlowTable {
-    /// The program has given the flow's tuple to a new flow.
+    /// The program has given the flow's tuple to a new connection. `is_active` says whether packets have passed since the last visit.
     pub(super) fn close_replaced(
         &mut self,
         program: &mut Program,
         inputs: &Inputs,
         slot: u32,
         flow: &Flow,
+        is_active: bool,
         operations: &mut Vec<Operation>,
     ) {
+        if flow.has(flag::CLOSED) || flow.is_affinity_entry() {
+            return;
+        }
+        if flow.carrier != number(inputs.config.node) {
+            // The carrier must hear of the FIN or reset. A connection that begins in the proxy has no flow that would replace the carrier's.
+            let is_ending = flow.has(flag::FIN[FROM_CLIENT]) || lifetime::ending(flow).is_some();
+            if is_active && is_ending && !flow.has(flag::UNREPLICATED) {
+                let flags = flow.flags & !flag::UNLINKED;
+                self.stream.log.push(now(), Flow { flags, ..*flow });
+            }
+            return;
+        }
         let reason = match (flow.has(flag::REDISPATCHED), flow.is_tcp()) {
             (true, true) => Reason::ConnectFailed,
             (_, false) => Reason::EndpointGone,

@@ -297,9 +297,7 @@ impl FlowTable {
             (self.handovers).update_permits(inputs, &flow, service.filter(|_| is_carrier && is_live), is_carrier);
         }
         if flow.has(flag::UNLINKED) {
-            if is_carrier && !flow.is_affinity_entry() {
-                self.close_replaced(program, inputs, slot, &flow, operations);
-            }
+            self.close_replaced(program, inputs, slot, &flow, before & ACTIVE != 0, operations);
             return self.free_soon(slot, now);
         }
         let terms = inputs.terms_of_visit(&flow, before, service);
