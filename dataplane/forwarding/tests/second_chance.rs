@@ -1,4 +1,4 @@
-//! Which peers get the packets of connections that this node does not know.
+//! The second-chance ring: the peers that get the packets of connections that this node does not know.
 
 use std::collections::BTreeSet;
 

@@ -15,7 +15,7 @@ use crate::stream::Status;
 #[derive(Default)]
 pub(super) struct Announcers {
     all: BTreeSet<(NodeId, IpAddr)>,
-    /// Those whose status has not had the address yet. From then on the status alone counts, so that a peer can leave the ring.
+    /// The announcers whose status has not listed the address yet. Afterwards only the status counts, so that a peer can leave the ring.
     unconfirmed: BTreeSet<(NodeId, IpAddr)>,
 }
 
