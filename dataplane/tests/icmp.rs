@@ -10,6 +10,7 @@ use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use bed::datagrams::{answers, client, client_on, exactly, listener};
+use bed::first_choice::FirstChoice;
 use bed::network::{Family, Network};
 use bed::recorder::recorded;
 use bed::{DRIVERS, TestBed, dial, eventually, plans, read_to_end};
@@ -26,8 +27,9 @@ const LARGE: [u8; 1450] = [7; 1450];
 fn request_goes_to_the_next_endpoint_after_any_icmp_error() {
     in_every_setup(|setup| {
         for dead in setup.dead_endpoints() {
-            let (live, client) = (setup.host_socket(), setup.node_socket());
+            let live = setup.host_socket();
             let relay = setup.relay(&[dead, address(&live)], false);
+            let client = relay.first.client_from(|| setup.node_socket());
             client.send_to(b"request", relay.address).expect("send");
             assert_eq!(receive(&live).0, b"request", "after {dead}");
             relay.wait_for("icmp_errors_total", &format!("endpoint={dead}"), 1);
@@ -40,8 +42,9 @@ fn request_goes_to_the_next_endpoint_after_any_icmp_error() {
 fn one_way_flow_leaves_a_dead_endpoint_and_counts_the_loss() {
     in_every_setup(|setup| {
         for dead in setup.dead_endpoints() {
-            let (live, client) = (setup.host_socket(), setup.node_socket());
+            let live = setup.host_socket();
             let relay = setup.relay(&[dead, address(&live)], true);
+            let client = relay.first.client_from(|| setup.node_socket());
             client.send_to(b"lost", relay.address).expect("send");
             relay.wait_for("datagrams_dropped_total", "reason=refused", 1);
             client.send_to(b"next", relay.address).expect("send");
@@ -64,7 +67,7 @@ fn answered_flow_leaves_dead_endpoint() {
     in_every_setup(|setup| {
         let (first, second) = (setup.neighbor_socket(50), setup.host_socket());
         let relay = setup.relay(&[address(&first), address(&second)], false);
-        let client = setup.node_socket();
+        let client = relay.first.client_from(|| setup.node_socket());
         client.send_to(b"request", relay.address).expect("send");
         first.send_to(b"reply", receive(&first).1).expect("send");
         assert_eq!(receive(&client).0, b"reply");
@@ -82,8 +85,9 @@ fn answered_flow_leaves_dead_endpoint() {
 #[test]
 fn low_mtu_keeps_flow_and_counts_losses() {
     in_every_setup(|setup| {
-        let (far, near, client) = (setup.host_socket(), setup.node_socket(), setup.node_socket());
+        let (far, near) = (setup.host_socket(), setup.node_socket());
         let relay = setup.relay(&[address(&far), address(&near)], false);
+        let client = relay.first.client_from(|| setup.node_socket());
         if setup.family == Family::V6 {
             // No IPv6 router fragments: the first datagram pays for learning the MTU.
             client.send_to(&LARGE, relay.address).expect("send");
@@ -182,6 +186,8 @@ struct Setup {
 struct Relay {
     bed: TestBed,
     address: SocketAddr,
+    /// Makes clients that go to the first endpoint, and to the second only by redispatch.
+    first: FirstChoice,
 }
 
 /// Runs a test with each driver and family at once, in networks of their own. A failure names its thread, and so both.
@@ -207,8 +213,7 @@ fn in_every_setup(test: impl Fn(&Setup) + Sync) {
 }
 
 impl Setup {
-    /// Flows go to the first endpoint, and to the second only by redispatch. One thread, so that all share a listener
-    /// socket.
+    /// A relay with one thread, so that all flows share a listener socket.
     fn relay(&self, endpoints: &[SocketAddr], one_way: bool) -> Relay {
         let address = SocketAddr::new(self.family.address(1, 1), next_port());
         let targets = endpoints.iter().map(|endpoint| Target::Endpoint(*endpoint));
@@ -225,7 +230,8 @@ impl Setup {
         let listener = listener(exactly(address), Some(&shares), &ClientSettings::default(), &udp);
         bed.activate(plans::plan(1, &[listener]));
         bed.wait_bound();
-        Relay { bed, address }
+        let first = FirstChoice::new(&shares, address);
+        Relay { bed, address, first }
     }
 
     /// One for each way in which an endpoint is gone: the router rejects, or nobody answers ARP or NDP.

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bed::endpoint::{Blackhole, Connections, Endpoint};
+use bed::first_choice::FirstChoice;
 use bed::plans::{self, Share};
 use bed::watched::Watched;
 use bed::{DRIVERS, TestBed, config, eventually, read_exactly, read_to_end, reset};
@@ -201,53 +202,46 @@ fn redispatch_is_recorded() {
     for driver in DRIVERS {
         let dead = plans::closed_address();
         let (endpoint, connections) = Endpoint::handing_over();
-        // Weight makes the dead endpoint the first choice of nearly every client.
         let shares = [
             (Target::Endpoint(dead), 1_000),
             (Target::Endpoint(endpoint.address()), 1),
         ];
         let watched = Watched::start(driver, Some(&shares), |_| {});
-        let client = watched.dial();
+        let client = FirstChoice::new(&shares, watched.port.address()).dial();
         let name = client.local_addr().expect("address");
         drop(client);
         read_to_end(&connections.next());
-        let line = watched.line(1);
-        let tries = line["tries"].as_u64().expect("tries");
-        assert_eq!(line["reason"], "client_fin");
-        if tries == 2 {
-            watched.expect_metrics(
-                Some(endpoint.address()),
-                &[
-                    ("sessions_accepted_total{L}", 1.0),
-                    ("sessions_closed_total{L,reason=client_fin}", 1.0),
-                    ("session_duration_seconds{L}", 1.0),
-                    ("connect_duration_seconds{L}", 1.0),
-                    ("connect_attempts_total{E}", 1.0),
-                    ("redispatches_total{L}", 1.0),
-                    (
-                        &format!(
-                            "connect_attempts_total{{route=test/route-{},endpoint={dead}}}",
-                            watched.port.number()
-                        ),
-                        1.0,
+        assert_eq!(watched.line(1)["reason"], "client_fin");
+        watched.expect_metrics(
+            Some(endpoint.address()),
+            &[
+                ("sessions_accepted_total{L}", 1.0),
+                ("sessions_closed_total{L,reason=client_fin}", 1.0),
+                ("session_duration_seconds{L}", 1.0),
+                ("connect_duration_seconds{L}", 1.0),
+                ("connect_attempts_total{E}", 1.0),
+                ("redispatches_total{L}", 1.0),
+                (
+                    &format!(
+                        "connect_attempts_total{{route=test/route-{},endpoint={dead}}}",
+                        watched.port.number()
                     ),
-                    (
-                        &format!(
-                            "connect_failures_total{{route=test/route-{},endpoint={dead},cause=refused}}",
-                            watched.port.number()
-                        ),
-                        1.0,
+                    1.0,
+                ),
+                (
+                    &format!(
+                        "connect_failures_total{{route=test/route-{},endpoint={dead},cause=refused}}",
+                        watched.port.number()
                     ),
-                ],
-            );
-            watched.expect_close(
-                name,
-                Some(endpoint.address()),
-                &[("tries", 2.into()), ("connect_errno", 111.into())],
-            );
-        } else {
-            assert_eq!(tries, 1, "one client in a thousand goes to the living endpoint at once");
-        }
+                    1.0,
+                ),
+            ],
+        );
+        watched.expect_close(
+            name,
+            Some(endpoint.address()),
+            &[("tries", 2.into()), ("connect_errno", 111.into())],
+        );
     }
 }
 

@@ -10,10 +10,12 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 
 use bed::endpoint::Endpoint;
+use bed::first_choice::FirstChoice;
 use bed::recorder::recorded;
 use bed::{DRIVERS, TestBed, eventually, plans, with_deadline};
 use guideway_dataplane::Config;
 use guideway_maglev::Target;
+use guideway_plan::node::Protocol;
 use rustix::net::{AddressFamily, SocketType, sockopt};
 
 /// Local ports of the namespace.
@@ -35,7 +37,7 @@ fn port_exhaustion_is_survived_and_counted() {
         ];
 
         let bed = start(Config { ..bed::config(driver) }, 8001, &preferred);
-        let (sessions, words) = open(8001, PORTS + 5);
+        let (sessions, words) = open(8001, &preferred, PORTS + 5);
         assert_eq!(
             words,
             BTreeMap::from([("1".to_owned(), PORTS), ("2".to_owned(), 5)]),
@@ -76,7 +78,7 @@ fn port_exhaustion_is_survived_and_counted() {
             8002,
             &preferred,
         );
-        let (sessions, words) = open(8002, 2 * PORTS + 1);
+        let (sessions, words) = open(8002, &preferred, 2 * PORTS + 1);
         let expected = BTreeMap::from([("1".to_owned(), 2 * PORTS), ("reset".to_owned(), 1)]);
         assert_eq!(
             words, expected,
@@ -95,12 +97,16 @@ fn start(config: Config, port: u16, shares: &[plans::Share]) -> TestBed {
     bed
 }
 
-/// Opens sessions sequentially; returns the open ones and the count per endpoint name.
-fn open(port: u16, count: u32) -> (Vec<TcpStream>, BTreeMap<String, u32>) {
+/// Opens sessions whose first choice is the first share, one after another; returns the open ones and the count per endpoint name.
+fn open(port: u16, shares: &[plans::Share], count: u32) -> (Vec<TcpStream>, BTreeMap<String, u32>) {
     let mut words = BTreeMap::new();
     let mut sessions = Vec::new();
-    for index in 0..count {
-        let mut client = dial_from(u8::try_from(index + 1).expect("few clients"), port);
+    let first = FirstChoice::new(shares, SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+    // Each client has an address of its own, so that clients never run out of ports.
+    let sources = (1..=254).map(|last| SocketAddr::from((Ipv4Addr::new(127, 0, 9, last), 30_000)));
+    let sources = sources.filter(|source| first.takes(Protocol::Tcp, *source));
+    for (_, source) in (0..count).zip(sources) {
+        let mut client = dial_from(source, port);
         // An early reset is reported by the write, and not again by the read.
         let mut word = [0];
         match client.write_all(b"?").and_then(|()| client.read(&mut word)) {
@@ -115,11 +121,10 @@ fn open(port: u16, count: u32) -> (Vec<TcpStream>, BTreeMap<String, u32>) {
     (sessions, words)
 }
 
-/// A client with an address of its own, so that clients never run out of ports.
-fn dial_from(last: u8, port: u16) -> TcpStream {
+fn dial_from(source: SocketAddr, port: u16) -> TcpStream {
     let socket = rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None).expect("socket");
     sockopt::set_socket_reuseaddr(&socket, true).expect("SO_REUSEADDR");
-    rustix::net::bind(&socket, &SocketAddr::from((Ipv4Addr::new(127, 0, 9, last), 30_000))).expect("bind");
+    rustix::net::bind(&socket, &source).expect("bind");
     rustix::net::connect(&socket, &SocketAddr::from((Ipv4Addr::LOCALHOST, port))).expect("connect");
     bed::reset_on_close(&socket);
     with_deadline(TcpStream::from(socket))

@@ -12,10 +12,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use bed::datagrams::{Server, answers, exactly, mirror};
+use bed::first_choice::FirstChoice;
 use bed::recorder::recorded;
 use bed::{DRIVERS, TIMEOUT, TestBed, eventually, plans};
 use guideway_dataplane::Config;
 use guideway_maglev::Target;
+use guideway_plan::node::Protocol;
 
 /// Local ports of the namespace.
 const PORTS: usize = 10;
@@ -48,7 +50,10 @@ fn flows_outlast_scarce_ports_and_rejected_gso() {
 
 fn two_endpoints_share_the_ports(config: Config, shares: &[plans::Share], first: SocketAddr, second: SocketAddr) {
     let bed = start(config, 8001, shares);
-    let clients = clients(PORTS + 5);
+    let preferred = FirstChoice::new(shares, at(8001));
+    let mut clients = clients(100);
+    clients.retain(|client| preferred.takes(Protocol::Udp, client.local_addr().expect("address")));
+    clients.truncate(PORTS + 5);
     let flows: Vec<_> = clients.iter().map(|client| mirror(client, at(8001))).collect();
     let mut counts = BTreeMap::new();
     for flow in &flows {

@@ -8,6 +8,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use bed::datagrams::{ClosedPort, Server, UdpPort, answers, ask, client, listener};
+use bed::first_choice::FirstChoice;
 use bed::plans::{self, Share};
 use bed::recorder::recorded;
 use bed::{DRIVERS, TestBed, config, eventually};
@@ -219,7 +220,7 @@ fn refusal_and_redispatch_are_recorded() {
             (Target::Endpoint(live.address()), 1),
         ];
         let watched = Watched::with(driver, &shares, &UdpSettings::default());
-        let client = client();
+        let client = FirstChoice::new(&shares, watched.udp_port.address()).client();
         // The dead one refuses it, and then it goes to the other: two datagrams to endpoints.
         ask(&client, watched.udp_port.address(), b"?");
         let route = format!(

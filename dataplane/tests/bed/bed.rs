@@ -3,6 +3,7 @@
 
 pub(crate) mod datagrams;
 pub(crate) mod endpoint;
+pub(crate) mod first_choice;
 pub(crate) mod network;
 pub(crate) mod plans;
 pub(crate) mod recorder;

@@ -5,12 +5,15 @@ use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use guideway_dataplane::Config;
+use guideway_plan::flow::FlowKey;
+use guideway_plan::node::Protocol;
 use guideway_plan::plan::{Affinity, AffinityKind, EndpointPhase, Replication, Why};
 use rustix::net::{AddressFamily, SocketType};
 
 use super::fixture::client_ip;
 use crate::bed::datagrams::{Server, UdpPort, client_on, mirror};
 use crate::bed::endpoint::Endpoint;
+use crate::bed::first_choice::FirstChoice;
 use crate::bed::plans::{self, Phases};
 use crate::bed::recorder::recorded;
 use crate::bed::{DRIVERS, Port, TestBed, config, eventually, read_exactly, with_deadline};
@@ -222,9 +225,13 @@ fn full_table_evicts_only_idle_entries() {
 fn affinity_follows_redispatch() {
     for driver in DRIVERS {
         let endpoints = endpoints();
-        let mut shares: Vec<plans::Share> = endpoints.iter().map(Endpoint::share).collect();
-        shares.push((plans::endpoint(plans::closed_address()).0, 1_000_000));
+        let mut shares = vec![(plans::endpoint(plans::closed_address()).0, 1_000_000)];
+        shares.extend(endpoints.iter().map(Endpoint::share));
         let (bed, port) = start(config(driver), client_ip(LONG), &shares);
+        let dead = FirstChoice::new(&shares, port.address());
+        let key = |last| FlowKey::client_ip(Protocol::Tcp, port.number(), ip(last), 32);
+        let clients: Vec<u8> = (1..=254).filter(|last| dead.takes_key(key(*last))).take(20).collect();
+        assert_eq!(clients.len(), 20);
         let look = |last, expected| {
             let stream = dial_from(ip(last), port.address());
             let word = read_exactly(&stream, 1);
@@ -234,8 +241,8 @@ fn affinity_follows_redispatch() {
             assert_eq!(whys, [Some(expected)]);
             word
         };
-        let words: Vec<Vec<u8>> = (1..=20).map(|last| look(last, Why::Redispatch)).collect();
-        for (last, word) in (1..=20).zip(&words) {
+        let words: Vec<Vec<u8>> = clients.iter().map(|last| look(*last, Why::Redispatch)).collect();
+        for (last, word) in clients.into_iter().zip(&words) {
             assert_eq!(&look(last, Why::Affinity), word);
         }
     }

@@ -11,8 +11,9 @@ use guideway_plan::health::{EjectionCause, Passive};
 use guideway_plan::node::SocketKey;
 use guideway_plan::plan::{Entry, Listener, ListenerService};
 
-use crate::bed::datagrams::{ClosedPort, Server, UdpPort, ask, client, client_on};
+use crate::bed::datagrams::{ClosedPort, Server, UdpPort, ask, client_on};
 use crate::bed::endpoint::{Blackhole, Endpoint};
+use crate::bed::first_choice::FirstChoice;
 use crate::bed::plans::{self, Share};
 use crate::bed::{DRIVERS, Port, TestBed, config, dial, eventually, read_exactly, read_to_end, reset};
 
@@ -77,17 +78,18 @@ fn three_early_resets_eject_endpoint() {
             &[checked_listener(port.loopback_key(), &shares, &passive)],
         ));
         bed.wait_bound();
+        let clients = FirstChoice::new(&shares, port.address());
         for _ in 0..3 {
-            assert_eq!(read_to_end(&dial(port.address())).0, b"");
+            assert_eq!(read_to_end(&clients.dial()).0, b"");
         }
         assert_eq!(ejected(&bed), [(resetting.address(), EjectionCause::Resetting)]);
         for _ in 0..20 {
-            assert_eq!(read_exactly(&dial(port.address()), 4), b"good");
+            assert_eq!(read_exactly(&clients.dial(), 4), b"good");
         }
         assert_eq!(met.load(Ordering::SeqCst), 3);
         // Removing the policy ends the ejection.
         bed.activate(plans::plan(2, &[plans::listener(port.loopback_key(), Some(&shares))]));
-        assert_eq!(read_to_end(&dial(port.address())).0, b"");
+        assert_eq!(read_to_end(&clients.dial()).0, b"");
     }
 }
 
@@ -113,7 +115,8 @@ fn connect_failures_eject_temporarily() {
             };
             begin(1, LONG);
             bed.wait_bound();
-            let served = || assert_eq!(read_exactly(&dial(port.address()), 4), b"good");
+            let clients = FirstChoice::new(&shares, port.address());
+            let served = || assert_eq!(read_exactly(&clients.dial(), 4), b"good");
             served();
             assert_eq!(ejected(&bed), []);
             served();
@@ -123,10 +126,12 @@ fn connect_failures_eject_temporarily() {
         let (bed, port) = (TestBed::start(config(driver)), Port::reserve());
         let (dead, good) = (plans::closed_address(), Endpoint::named("good"));
         let passive = passive(1, 50, Duration::from_millis(200));
-        let listener = checked_listener(port.loopback_key(), &[heavy(dead), good.share()], &passive);
+        let shares = [heavy(dead), good.share()];
+        let listener = checked_listener(port.loopback_key(), &shares, &passive);
         bed.activate(plans::plan(1, &[listener]));
         bed.wait_bound();
-        assert_eq!(read_exactly(&dial(port.address()), 4), b"good");
+        let stream = FirstChoice::new(&shares, port.address()).dial();
+        assert_eq!(read_exactly(&stream, 4), b"good");
         eventually("the ejection to end", || {
             let out = ejected(&bed);
             if out.is_empty() {
@@ -173,18 +178,16 @@ fn port_unreachable_of_several_clients_ejects_udp_endpoint() {
         let (dead, live) = (ClosedPort::at(), Server::echo());
         let udp_port = UdpPort::reserve();
         let bed = TestBed::start(config(driver));
-        let listener = checked_listener(
-            udp_port.key(),
-            &[heavy(dead.address()), live.share()],
-            &passive(2, 50, LONG),
-        );
+        let shares = [heavy(dead.address()), live.share()];
+        let listener = checked_listener(udp_port.key(), &shares, &passive(2, 50, LONG));
+        let refused = FirstChoice::new(&shares, udp_port.address());
         bed.activate(plans::plan(1, &[listener]));
         bed.wait_bound();
         for _ in 0..20 {
-            assert_eq!(ask(&client(), udp_port.address(), b"hello"), b"hello");
+            assert_eq!(ask(&refused.client(), udp_port.address(), b"hello"), b"hello");
         }
         assert_eq!(ejected(&bed), []);
-        let other = client_on([127, 0, 0, 2].into());
+        let other = refused.client_from(|| client_on([127, 0, 0, 2].into()));
         assert_eq!(ask(&other, udp_port.address(), b"hello"), b"hello");
         eventually("the ejection", || {
             let out = ejected(&bed);
@@ -195,6 +198,6 @@ fn port_unreachable_of_several_clients_ejects_udp_endpoint() {
                 Err(format!("{out:?}"))
             }
         });
-        assert_eq!(ask(&client(), udp_port.address(), b"hello"), b"hello");
+        assert_eq!(ask(&refused.client(), udp_port.address(), b"hello"), b"hello");
     }
 }

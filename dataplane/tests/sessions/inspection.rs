@@ -11,6 +11,7 @@ use guideway_plan::session::{LocalSessionId, SessionRow, SessionState, TablePosi
 
 use crate::bed::datagrams::{Server, UdpPort, ask, client, mirror};
 use crate::bed::endpoint::{Blackhole, Endpoint};
+use crate::bed::first_choice::FirstChoice;
 use crate::bed::plans::{self, Phases, SEED};
 use crate::bed::watched::Watched;
 use crate::bed::{DRIVERS, End, Port, TIMEOUT, TestBed, config, dial, eventually, read_exactly, read_to_end};
@@ -218,7 +219,7 @@ fn listing_shows_selection_reason() {
         let live = Endpoint::named("1");
         let shares = [(plans::endpoint(plans::closed_address()).0, 100_000), live.share()];
         let (bed, address) = TestBed::with_pool(config(driver), &shares);
-        let stream = dial(address);
+        let stream = FirstChoice::new(&shares, address).dial();
         read_exactly(&stream, 1);
         expect(&bed, "the redispatched session", |row| {
             row.why == Some(Why::Redispatch) && row.endpoint == Some(live.address())

@@ -7,11 +7,12 @@ use std::time::Duration;
 use guideway_maglev::Target;
 use guideway_plan::plan::{EndpointPhase, TlsHandling, UdpSettings};
 
-use crate::bed::datagrams::{ClosedPort, Server, UdpPort, ask, bed, client};
+use crate::bed::datagrams::{ClosedPort, Server, UdpPort, ask, bed};
 use crate::bed::endpoint::{Blackhole, Endpoint};
+use crate::bed::first_choice::FirstChoice;
 use crate::bed::plans::{self, Phases};
 use crate::bed::tls::{self, Authority, TlsTestBed, VERSIONS, client_hello};
-use crate::bed::{DRIVERS, Port, TestBed, config, dial, eventually, read_exactly};
+use crate::bed::{DRIVERS, Port, TestBed, config, eventually, read_exactly};
 
 /// Each first attempt hangs, so that the redispatch follows the plan change.
 #[test]
@@ -23,12 +24,11 @@ fn redispatch_uses_current_plan() {
         config.connect_timeout = Duration::from_millis(500);
         let (bed, port) = (TestBed::start(config), Port::reserve());
         let heavy = (hole.share().0, 1_000_000);
-        bed.activate(plans::plan(
-            1,
-            &[plans::listener(port.loopback_key(), Some(&[heavy, leaves.share()]))],
-        ));
+        let shares = [heavy, leaves.share()];
+        bed.activate(plans::plan(1, &[plans::listener(port.loopback_key(), Some(&shares))]));
         bed.wait_bound();
-        let streams: Vec<_> = (0..20).map(|_| dial(port.address())).collect();
+        let hanging = FirstChoice::new(&shares, port.address());
+        let streams: Vec<_> = (0..20).map(|_| hanging.dial()).collect();
         bed.wait_sessions(20);
         let shares = [heavy, leaves.share(), comes.share()];
         let standings = [(leaves.address(), EndpointPhase::Leaving)];
@@ -82,16 +82,17 @@ fn passthrough_redispatch_uses_current_plan() {
         let trust = authority.client(&VERSIONS);
         let hole = Blackhole::open();
         let (old, new) = (Endpoint::named("old"), Endpoint::named("new"));
+        let shares = |endpoint: &Endpoint| [(hole.share().0, 1_000_000), endpoint.share()];
         let listener = |endpoint: &Endpoint| {
-            let shares = [(hole.share().0, 1_000_000), endpoint.share()];
-            let routes = [tls::route("shop.test", &shares, None)];
+            let routes = [tls::route("shop.test", &shares(endpoint), None)];
             tls::listener("shop.test", TlsHandling::Passthrough, &routes)
         };
         let mut config = config(driver);
         config.connect_timeout = Duration::from_millis(500);
         let bed = TlsTestBed::start(config, &[listener(&old)]);
         let hello = client_hello("shop.test", &trust);
-        let mut streams: Vec<_> = (0..10).map(|_| bed.dial()).collect();
+        let hanging = FirstChoice::new(&shares(&old), bed.address());
+        let mut streams: Vec<_> = (0..10).map(|_| hanging.dial()).collect();
         for stream in &mut streams {
             stream.write_all(&hello).expect("write");
         }
@@ -118,7 +119,8 @@ fn redispatched_flow_is_pinned_after_delay() {
             let shares = [(Target::Endpoint(dead.address()), 1_000_000), live.share()];
             let udp_port = UdpPort::reserve();
             let bed = bed(config(driver), &udp_port, &shares, &UdpSettings::default());
-            let client = client();
+            let refused = FirstChoice::new(&shares, udp_port.address());
+            let client = refused.client();
             assert_eq!(ask(&client, udp_port.address(), b"hello"), b"hello");
             assert_eq!(bed.plane.pin_needs(), []);
             if by_plan {
@@ -131,7 +133,7 @@ fn redispatched_flow_is_pinned_after_delay() {
                 bed.prepare(phases.plan(2, udp_port.key()));
                 assert_eq!(needed(&bed), [live.address()]);
             } else {
-                let other = self::client();
+                let other = refused.client();
                 assert_eq!(ask(&other, udp_port.address(), b"one question"), b"one question");
                 eventually("the flow to need a pin", || {
                     assert_eq!(ask(&client, udp_port.address(), b"again"), b"again");

@@ -9,6 +9,7 @@ use guideway_plan::node::Protocol;
 use guideway_plan::plan::{BackendSettings, Entry, UdpSettings};
 
 use crate::bed::datagrams::{ClosedPort, Server, UdpPort, answers, ask, bed, client, mirror, send_dropped};
+use crate::bed::first_choice::FirstChoice;
 use crate::bed::recorder::recorded;
 use crate::bed::{DRIVERS, config, plans};
 
@@ -110,7 +111,7 @@ fn answered_flow_moves_after_three_errors() {
         ];
         let udp_port = UdpPort::reserve();
         let bed = bed(config(driver), &udp_port, &shares, &UdpSettings::default());
-        let client = client();
+        let client = FirstChoice::new(&shares, udp_port.address()).client();
         exchange(&client, &udp_port, &first);
         // Keeps the port reserved while refusing datagrams.
         first.connect(address).expect("connect");
@@ -132,7 +133,7 @@ fn delivered_datagrams_are_not_retried() {
         let shares = [(Target::Endpoint(first), 100_000), (Target::Endpoint(second), 1)];
         let udp_port = UdpPort::reserve();
         let _bed = bed(config(driver), &udp_port, &shares, &UdpSettings::default());
-        let client = client();
+        let client = FirstChoice::new(&shares, udp_port.address()).client();
         let mut taken = [0];
         for number in 0..6 {
             client.send_to(&[number], udp_port.address()).expect("send");
@@ -189,7 +190,7 @@ fn reply_resets_error_count() {
         ];
         let udp_port = UdpPort::reserve();
         let bed = bed(config(driver), &udp_port, &shares, &UdpSettings::default());
-        let client = client();
+        let client = FirstChoice::new(&shares, udp_port.address()).client();
         for _ in 0..5 {
             exchange(&client, &udp_port, &UdpSocket::bind(address).expect("the port is ours"));
             for _ in 0..2 {
