@@ -25,7 +25,6 @@ fn new_flows_follow_weights() {
         let udp_port = UdpPort::reserve();
         let _bed = bed(config(driver), &udp_port, &shares, &UdpSettings::default());
         let pool = plans::pool(&shares, &BackendSettings::default());
-        let mut counts = BTreeMap::new();
         let clients: Vec<_> = (0..CLIENTS).map(|_| client()).collect();
         for client in &clients {
             let name = client.local_addr().expect("address");
@@ -33,11 +32,10 @@ fn new_flows_follow_weights() {
             let expected = pool.table.choose(hash).map(|entry| &pool.entries[usize::from(entry)]);
             let endpoint = mirror(client, udp_port.address()).endpoint;
             assert!(matches!(expected, Some(Entry::Endpoint { address, .. }) if *address == endpoint));
-            *counts.entry(endpoint).or_insert(0) += 1;
         }
-        // Five points are more than three standard deviations.
-        let first = f64::from(counts[&servers[0].address()]) / f64::from(CLIENTS);
-        assert!((0.65..=0.75).contains(&first), "{counts:?}");
+        // Every flow follows the table, whose 65 537 rows follow the weights. A count of the flows would depend on their random ports.
+        let rows: BTreeMap<_, _> = pool.table.targets().iter().copied().zip(pool.table.shares()).collect();
+        assert_eq!(shares.map(|(target, _)| rows[&target]), [45_876, 19_661]);
     }
 }
 
