@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use aya::programs::{SchedClassifier, TcAttachType};
 use etherparse::TcpHeaderSlice;
-use guideway_forwarding::{Event, Reason};
+use guideway_forwarding::{Cluster, Event, Reason};
 use guideway_plan::NodeId;
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::ClientSettings;
@@ -14,7 +14,7 @@ use guideway_plan::resource::ForwardingMode;
 use guideway_plan::session::SessionState;
 
 use crate::bed::frames::{IN, OUT, ends, syn, tcp, udp};
-use crate::bed::{DROP, Node, REDIRECT, active_active, client, host, mode, plan, pool, socket, until, vip};
+use crate::bed::{DROP, Node, REDIRECT, active_active, client, cluster, host, mode, plan, pool, socket, until, vip};
 use crate::dirty_slots::first_slot_flags;
 use crate::packets::connect;
 
@@ -347,6 +347,46 @@ fn a_fin_that_only_a_lost_node_has_seen_still_ends_the_session() {
     first.sent(|frame| ends(frame) == Some((vip, client)));
     first.forward(&tcp((client, vip, IN), "R", (102, None), &[]));
     until("the session ends", || first.state(client).is_none().then_some(()));
+}
+
+/// The replies pass node 2. Node 1 is killed before it reports the client's FIN, and is back before node 2 holds it for lost.
+#[test]
+fn a_quick_restart_does_not_keep_an_ended_session_listed() {
+    let (client, vip) = (client(true, 1), vip(true));
+    let pool = pool(true, &[1, 1], mode(ForwardingMode::Nat));
+    let plan = plan(socket(true, Protocol::Tcp), pool, ClientSettings::default());
+    for has_moved in [false, true] {
+        let [old, peer] = pair(true, Protocol::Tcp);
+        let (source, endpoint) = connect(&old, client, vip);
+        old.wait_for(Event::Opened);
+        peer.pull_from(&old);
+        peer.forward(&tcp((endpoint, source, IN), "F", (501, Some(101)), &[]));
+        old.forward(&tcp((client, vip, IN), "F", (101, Some(502)), &[]));
+        peer.forward(&tcp((endpoint, source, IN), "", (502, Some(102)), &[]));
+        drop(old);
+
+        let new = Node::start(1, 4096);
+        new.apply(&plan);
+        new.pull_from(&peer);
+        let carrier = if has_moved { &peer } else { &new };
+        if has_moved {
+            let hold = |node: &Node, number, held| {
+                node.forwarder.set_cluster(Cluster {
+                    held,
+                    ..cluster(number)
+                })
+            };
+            hold(&new, 1, BTreeSet::new());
+            peer.pull_from(&new);
+            hold(&peer, 2, cluster(1).held);
+        }
+        let probe = carrier.sent(|frame| ends(frame) == Some((vip, client)));
+        let number = TcpHeaderSlice::from_slice(&probe[34..])
+            .expect("TCP")
+            .acknowledgment_number();
+        carrier.forward(&tcp((client, vip, IN), "R", (number, None), &[]));
+        until("the session ends", || carrier.state(client).is_none().then_some(()));
+    }
 }
 
 /// Node 1 reports nothing, as when it is frozen, until it has ended the half-closed session.

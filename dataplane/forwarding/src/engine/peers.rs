@@ -24,6 +24,9 @@ const LOST_AND_DOWN: i64 = SECOND;
 /// A peer's status is current for this long: three pulls, and less than the time after which the cluster marks it down.
 const CURRENT: i64 = 6 * SECOND / 10;
 
+/// The time that a restarted peer needs to get its flows back, and to probe their clients.
+const RECOVERY: i64 = 5 * SECOND;
+
 /// Consecutive responses that report new records, of which none has arrived, after which that is a problem.
 const LOST_BATCHES: u32 = 5;
 
@@ -35,6 +38,8 @@ pub(super) struct Peer {
     /// Consecutive responses whose new records were all lost.
     lost_batches: u32,
     answered: Option<i64>,
+    /// When its stream last began anew, as it does in a new process.
+    restarted: Option<i64>,
     clock: PeerClock,
     /// When its last probe arrived, by any path.
     probed: Option<i64>,
@@ -170,6 +175,11 @@ impl Inputs {
     pub(super) fn has_answered_lately(&self, node: u32, now: i64) -> bool {
         let answered = self.peers.get(&NodeId(node.into())).and_then(|peer| peer.answered);
         answered.is_some_and(|at| now < at + CURRENT)
+    }
+
+    pub(super) fn has_just_restarted(&self, node: u32, now: i64) -> bool {
+        let restarted = self.peers.get(&NodeId(node.into())).and_then(|peer| peer.restarted);
+        restarted.is_some_and(|at| now < at + RECOVERY)
     }
 
     /// Whether a peer's probes arrive, whatever its stream does.
@@ -335,6 +345,9 @@ impl Engine {
             return true;
         };
         let is_new_session = session_of(peer.cursor) != session_of(header.next);
+        if is_new_session && peer.cursor.is_some() {
+            peer.restarted = Some(now());
+        }
         if !is_new_session && peer.cursor.is_some() && header.floor > peer.floor {
             let window = running.program.kernel.windows.get(&number(node), 0);
             let has_arrived = window.is_ok_and(|window| window.iter().any(|sequence| *sequence > peer.floor));

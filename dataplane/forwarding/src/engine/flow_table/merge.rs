@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use super::orphans::may_end_unnoticed;
 use super::tracked::{Tracked, state, tenths};
 use crate::abi::{Code, FROM_CLIENT, FROM_ENDPOINT, Flow, Mapping, Operation, cookie, flag, mode};
 use crate::engine::{FlowTable, Program, now};
@@ -65,10 +66,10 @@ impl FlowTable {
         }
         program.operate(&mut operations);
         let missing = without_reused_ports(program, missing);
-        self.install(program, &missing)
+        self.install(program, &missing, own)
     }
 
-    fn install(&mut self, program: &mut Program, flows: &[Flow]) -> u64 {
+    fn install(&mut self, program: &mut Program, flows: &[Flow], own: Option<u32>) -> u64 {
         let install = |flow: &Flow| Operation::with(Code::Install, flow.flags & HANDSHAKE, flow.mapping);
         let mut installs: Vec<Operation> = flows.iter().map(install).collect();
         program.operate(&mut installs);
@@ -80,9 +81,13 @@ impl FlowTable {
             };
             cell.created.store(remote.created, Relaxed);
             cell.seen.store(remote.seen, Relaxed);
-            let own = cell.read();
+            let local = cell.read();
             Tracked::of(&mut self.tracked, slot).state |= state::IMPORTED;
-            self.update(program, slot, &own, remote, &mut operations);
+            self.update(program, slot, &local, remote, &mut operations);
+            // It may have ended in the table that this node has lost.
+            if own == Some(remote.carrier) && may_end_unnoticed(remote) {
+                self.orphans.add(slot, &cell.read(), now(), false);
+            }
             installed += 1;
         }
         program.operate(&mut operations);

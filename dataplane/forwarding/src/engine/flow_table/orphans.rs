@@ -1,8 +1,8 @@
 //! Finds out which TCP flows have ended unnoticed: on a lost node, with a FIN that only a lost node saw, or with a reset that the program
 //! ignored.
 //!
-//! A flow that stays silent after its takeover gets keepalive probes toward its client. A client without the connection resets it. One in
-//! TIME-WAIT answers with an ACK, which the endpoint resets. A live connection only exchanges ACKs.
+//! A flow that stays silent after its takeover, or after its carrier's restart, gets keepalive probes toward its client. A client without
+//! the connection resets it. One in TIME-WAIT answers with an ACK, which the endpoint resets. A live connection only exchanges ACKs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -57,6 +57,11 @@ impl Orphan {
         let mut counts = self.packets.iter().zip(flow.packets);
         self.id == flow.mapping.id && counts.all(|(before, now)| now <= before + u64::from(self.probes))
     }
+}
+
+/// Whether a flow is a connection that its client can be asked about.
+pub(super) fn may_end_unnoticed(flow: &Flow) -> bool {
+    flow.is_tcp() && !flow.is_affinity_entry() && !flow.is_pending()
 }
 
 fn probes(flow: &Flow) -> u8 {

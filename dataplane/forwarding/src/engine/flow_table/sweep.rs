@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use super::orphans::may_end_unnoticed;
 use super::tracked::{Kind, Tracked, state, tenths};
 use crate::abi::{self, Code, FIRST_PORT, FROM_CLIENT, FROM_ENDPOINT, Flow, Operation, flag, mode};
 use crate::engine::services::Service;
@@ -327,9 +328,11 @@ impl FlowTable {
     }
 
     fn take_over(&mut self, inputs: &Inputs, (slot, cell): (u32, &Slot), flow: &mut Flow, now: i64) {
-        let may_have_ended = flow.is_tcp() && !flow.is_affinity_entry() && !flow.is_pending();
-        if may_have_ended && (flow.has(flag::HALF_OPEN) || !inputs.has_answered_lately(flow.carrier, now)) {
-            self.orphans.add(slot, flow, now, inputs.is_heard(flow.carrier));
+        let has_restarted = inputs.has_just_restarted(flow.carrier, now);
+        let is_reported = inputs.has_answered_lately(flow.carrier, now) && !has_restarted;
+        if may_end_unnoticed(flow) && (flow.has(flag::HALF_OPEN) || !is_reported) {
+            let is_carrier_alive = inputs.is_heard(flow.carrier) && !has_restarted;
+            self.orphans.add(slot, flow, now, is_carrier_alive);
         }
         self.takeovers.add(slot, flow, now);
         (flow.carrier, flow.term) = (number(inputs.config.node), flow.term.saturating_add(1));
