@@ -7,11 +7,41 @@ use guideway_admin::control::{DelegatedLease, LeaseRequest};
 use guideway_dataplane::LeaseTable;
 use guideway_duties::eligibility::Condition;
 use guideway_duties::leases::Leases;
-use guideway_model::lease::WriterLease;
+use guideway_model::lease::{WriterLease, WriterLeases};
 use guideway_model::state::Applied;
 use guideway_model::{NodeId, ObjectKey};
 
 use super::forwarding::Forwarding;
+
+/// How far in the past an expired lease is kept, so that no data path's coarser clock takes it for valid.
+const EXPIRED_FOR: Duration = Duration::from_secs(1);
+
+/// Neither process can renew a lease during an in-place upgrade. That time does not count toward the pause after which the proxy closes a
+/// writer's connections.
+#[derive(Clone, Copy, Debug, Default)]
+enum Upgrade {
+    #[default]
+    None,
+    Running,
+    Ended(Instant),
+}
+
+impl Upgrade {
+    /// Moves the expiry of expired leases up to the end of the upgrade. They stay expired.
+    fn extend_pauses(self, mut leases: WriterLeases, now: Instant) -> WriterLeases {
+        let end = match self {
+            Upgrade::None => None,
+            Upgrade::Running => Some(now),
+            Upgrade::Ended(end) => Some(end),
+        };
+        if let Some(expiry) = end.and_then(|end| end.checked_sub(EXPIRED_FOR)) {
+            leases
+                .values_mut()
+                .for_each(|lease| lease.until = lease.until.max(expiry));
+        }
+        leases
+    }
+}
 
 /// Clones share the leases.
 #[derive(Clone)]
@@ -19,6 +49,7 @@ pub(crate) struct LeasePublisher {
     leases: Arc<Mutex<Leases>>,
     /// Why the last read that has ended failed, if it did.
     read_error: Arc<Mutex<Option<String>>>,
+    upgrade: Arc<Mutex<Upgrade>>,
     table: LeaseTable,
     forwarding: Arc<Forwarding>,
 }
@@ -29,6 +60,7 @@ impl LeasePublisher {
         LeasePublisher {
             leases: Arc::new(Mutex::new(Leases::new(node, Instant::now()))),
             read_error: Arc::default(),
+            upgrade: Arc::default(),
             table,
             forwarding,
         }
@@ -60,9 +92,25 @@ impl LeasePublisher {
         let mut leases = self.leases();
         let has_changed = change(&mut leases);
         if has_changed {
-            self.table.set(leases.by_pool());
+            let upgrade = *self.upgrade.lock().unwrap_or_else(PoisonError::into_inner);
+            self.table.set(upgrade.extend_pauses(leases.by_pool(), Instant::now()));
         }
         has_changed
+    }
+
+    /// The old process calls it before it closes the store.
+    pub(crate) fn begin_upgrade(&self) {
+        self.set_upgrade(Upgrade::Running);
+    }
+
+    /// The old process calls it when the upgrade is committed or has failed, and the new one before it serves the sessions.
+    pub(crate) fn end_upgrade(&self) {
+        self.set_upgrade(Upgrade::Ended(Instant::now()));
+    }
+
+    fn set_upgrade(&self, upgrade: Upgrade) {
+        *self.upgrade.lock().unwrap_or_else(PoisonError::into_inner) = upgrade;
+        self.update(|leases| leases.is_used());
     }
 
     /// Gives the proxy's leases to the kernel. Blocks.
@@ -109,5 +157,39 @@ impl LeasePublisher {
         let mut leases = (*before).clone();
         leases.extend(response.into_iter().map(adopt));
         self.table.set(leases);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use guideway_model::lease::Access;
+    use guideway_model::pin::PoolNumber;
+
+    use super::*;
+
+    #[test]
+    fn slow_upgrade_pauses_connections_without_closing_or_admitting_them() {
+        let (writer, start) = (([192, 0, 2, 1], 5432).into(), Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let lease = WriterLease {
+            writer: Some(writer),
+            until: at(3),
+            admits: true,
+            hold: Duration::ZERO,
+            awaits_first_writer: false,
+        };
+        for (upgrade, seconds, expected) in [
+            (Upgrade::None, 60, Access::Close),
+            (Upgrade::Running, 2, Access::Pass),
+            (Upgrade::Running, 3, Access::Pause),
+            (Upgrade::Running, 60, Access::Pause),
+            (Upgrade::Ended(at(60)), 60, Access::Pause),
+            (Upgrade::Ended(at(60)), 68, Access::Pause),
+            (Upgrade::Ended(at(60)), 70, Access::Close),
+        ] {
+            let leases = upgrade.extend_pauses([(PoolNumber(1), lease)].into(), at(seconds));
+            let access = leases[&PoolNumber(1)].access(writer, at(seconds));
+            assert_eq!(access, expected, "{upgrade:?} at {seconds} s");
+        }
     }
 }

@@ -66,6 +66,7 @@ pub(super) async fn start(
     let inherited = predecessor.receive_sessions(&mut import)?;
     // The upgrade is committed from here on, and a failure is a crash.
     let floating = start_floating(startup, sources, inherited)?;
+    planes.data_path.leases().end_upgrade();
     // Before the controllers start: they would report that the node needs no pins and has no sessions.
     import.adopt();
     startup.serving.send_replace(true);

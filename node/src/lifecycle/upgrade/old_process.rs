@@ -81,6 +81,7 @@ impl Node {
         }
         let mut successor = start(origin, request).map_err(|error| error.to_string())?;
         let mut suspended = None;
+        self.data_path.leases().begin_upgrade();
         let transferred = async {
             let version = self.offer(&mut successor, origin, control, request.timeout)?;
             suspended = Some(self.close_store(request.timeout).await?);
@@ -88,7 +89,9 @@ impl Node {
             let (frozen, paused) = self.transfer(&mut successor, request.timeout)?;
             Ok::<_, OldProcessError>((version, frozen, paused))
         };
-        match transferred.await {
+        let transferred = transferred.await;
+        self.data_path.leases().end_upgrade();
+        match transferred {
             Ok((version, frozen, paused)) => Ok(self.finish(successor, version, (frozen, paused), suspended)),
             Err(error) => {
                 if let Err(error) = successor.kill() {
