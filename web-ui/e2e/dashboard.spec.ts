@@ -85,7 +85,7 @@ function drawClosed(): void {
 
 test("nothing is shown to who has not signed in, and a wrong token opens nothing", { tag: "@gate" }, async () => {
   await page.goto(demo.dashboard);
-  await expect(page.getByRole("heading", { name: "Sign in to Guideway" })).toBeVisible();
+  await expect(page.getByRole("heading", { level: 1, name: "Sign in to Guideway" })).toBeVisible();
   await shot("sign-in");
   expect(await violationsInBothThemes(page)).toEqual([]);
   const policy = (await page.request.get(demo.dashboard)).headers()["content-security-policy"] ?? "";
@@ -99,11 +99,11 @@ test("nothing is shown to who has not signed in, and a wrong token opens nothing
 test("a token signs in, and the cluster is there", { tag: "@gate" }, async () => {
   await page.getByLabel("API token").fill(demo.token);
   await page.getByRole("button", { name: "Sign in" }).click();
-  await expect(page.getByRole("heading", { name: "Overview" })).toBeVisible();
+  await expect(page.getByRole("heading", { level: 1, name: "Overview" })).toBeVisible();
   await expect(page.getByText("3 of 3")).toBeVisible();
   await expect(page.getByRole("navigation", { name: "Sections" }).getByRole("link")).toHaveText(["Overview", "Services", "Sessions", "Cluster", "Activity"]);
   await page.getByRole("link", { name: "Cluster", exact: true }).click();
-  await expect(page.getByRole("heading", { name: "Cluster" })).toBeVisible();
+  await expect(page.getByRole("heading", { level: 1, name: "Cluster" })).toBeVisible();
   for (const node of demo.nodes) await expect(page.getByRole("cell", { name: node.name, exact: true })).toBeVisible();
   // The token itself is nowhere that a script of the page could read.
   expect(await page.evaluate(() => document.cookie + JSON.stringify(localStorage) + JSON.stringify(sessionStorage))).not.toContain("gwt_");
@@ -237,7 +237,7 @@ test("a session is found by its client's address, explained and killed", { tag: 
   await expect(page.locator(".sessions .session").getByTitle("ends with its node")).toHaveText("no");
   await page.locator(".sessions .session").first().click();
   await expect(page.getByTestId("survival")).toHaveText("no: the connection is proxied, so it ends with its node");
-  await expect(page.getByRole("heading", { name: /127\.20\.9\.7:\d+ →/ })).toBeVisible();
+  await expect(page.getByRole("heading", { level: 1, name: /127\.20\.9\.7:\d+ →/ })).toBeVisible();
   await expect(page.getByTestId("steps")).toContainText(/row/);
   await expect(page.getByText("RTT", { exact: true })).toBeVisible();
   await expect(page.locator(".uplot")).toBeVisible();
@@ -368,7 +368,7 @@ test("who may only look is offered nothing else, and refused by the server", asy
   for (const form of ["expose", "apply"]) {
     await viewer.goto("about:blank");
     await viewer.goto(`${origin}/ui/#/${form}`);
-    await expect(viewer.getByRole("heading", { name: "Your role does not allow" })).toBeVisible();
+    await expect(viewer.getByRole("heading", { level: 1, name: "Your role does not allow" })).toBeVisible();
   }
   await viewer.goto(`${origin}/ui/#/events`);
   await expect(viewer.getByRole("navigation", { name: "Pages" }).getByRole("link")).toHaveText(["Events", "History"]);

@@ -111,7 +111,7 @@ export async function signIn(page: Page, demo: Pick<Demo, "dashboard" | "token">
   await page.goto(demo.dashboard);
   await page.getByLabel("API token").fill(token);
   await page.getByRole("button", { name: "Sign in", exact: true }).click();
-  await expect(page.getByRole("heading", { name: "Overview" })).toBeVisible({ timeout: 60_000 });
+  await expect(page.getByRole("heading", { level: 1, name: "Overview" })).toBeVisible({ timeout: 60_000 });
 }
 
 /** With GUIDEWAY_UI_DIST=1 the files are those of dist, with the node's headers, so that looking at a change needs no build of Guideway. */

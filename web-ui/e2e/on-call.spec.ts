@@ -63,7 +63,7 @@ test("an operator follows a client from the database's log through a power cut",
   await page.goto(session);
   await page.getByRole("button", { name: "Close session" }).click();
   await page.getByRole("button", { name: "Confirm close" }).click();
-  await expect(page.getByRole("heading", { name: "Sessions" })).toBeVisible();
+  await expect(page.getByRole("heading", { level: 1, name: "Sessions" })).toBeVisible();
   await page.goto(session);
   await page.reload();
   await expect(page.getByRole("table", { name: "Closed sessions" })).toContainText(new RegExp(`killed.*${given("LOGGED")}.*192.0.2.4:5432`));
