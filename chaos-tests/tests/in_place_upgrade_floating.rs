@@ -2,6 +2,7 @@
 //!
 //! Needs root, which makes network namespaces, and systemd, and the tools: ip.
 
+use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener;
 use std::path::PathBuf;
@@ -9,6 +10,7 @@ use std::path::PathBuf;
 use guideway_chaos_tests::lab::service::{self, Flows, Servers};
 use guideway_chaos_tests::lab::{Lab, NODES};
 use guideway_chaos_tests::{Api, binary, samples, wait};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
 /// Heartbeats of both address families, 100 ms apart, that cover two leases.
@@ -26,19 +28,64 @@ pub(crate) fn upgrades_move_no_floating_address(lab: &mut Lab) {
 
 /// A script that starts a node which sends no heartbeat while its connection to the listener is open.
 fn slow_binary(lab: &Lab) -> (PathBuf, UnixListener) {
-    let [script, socket] = ["slow", "hold.sock"].map(|name| lab.boxes().folder(1).join(name));
+    let socket = lab.boxes().folder(1).join("hold.sock");
     std::fs::remove_file(&socket).ok();
     let listener = UnixListener::bind(&socket).expect("a new socket");
     listener.set_nonblocking(true).expect("a socket option");
-    let mutant = binary::mutant();
-    let line = format!(
-        "GUIDEWAY_HOLD_ADDRESSES='{}' exec '{}' \"$@\"",
-        socket.display(),
-        mutant.display()
-    );
+    let prefix = format!("GUIDEWAY_HOLD_ADDRESSES='{}'", socket.display());
+    (mutant_script(lab, "slow", &prefix), listener)
+}
+
+/// A script that runs the mutant after the shell text `prefix`.
+fn mutant_script(lab: &Lab, name: &str, prefix: &str) -> PathBuf {
+    let script = lab.boxes().folder(1).join(name);
+    let line = format!("{prefix} exec '{}' \"$@\"", binary::mutant().display());
     std::fs::write(&script, format!("#!/bin/sh\n{line}\n")).expect("written");
     std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).expect("chmod");
-    (script, listener)
+    script
+}
+
+/// The IDs of the BPF programs that a process has open.
+fn programs(pid: u32) -> BTreeSet<String> {
+    let descriptors = std::fs::read_dir(format!("/proc/{pid}/fdinfo")).expect("it runs");
+    let texts = descriptors.filter_map(|entry| std::fs::read_to_string(entry.ok()?.path()).ok());
+    let ids = texts.filter_map(|text| {
+        text.lines()
+            .find(|line| line.starts_with("prog_id:"))
+            .map(str::to_owned)
+    });
+    ids.collect()
+}
+
+/// A node without its store falls behind and gives up its addresses, so the verifier must not run in that time.
+pub(crate) fn new_process_loads_its_program_before_the_store_is_closed(lab: &mut Lab) {
+    let pid_file = lab.boxes().folder(1).join("new.pid");
+    let prefix = format!("echo $$ >'{}'; GUIDEWAY_UPGRADE_FAULT=STOP:checked", pid_file.display());
+    let script = mutant_script(lab, "stopping", &prefix);
+    let inspect = || {
+        let pid = wait::until("the new process stops", || {
+            let pid = std::fs::read_to_string(&pid_file).unwrap_or_default();
+            let pid: u32 = pid.trim().parse().map_err(|_| "it has not started".to_owned())?;
+            let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
+            status.contains("State:\tT").then_some(pid).ok_or(status)
+        });
+        let loaded = programs(pid);
+        std::fs::remove_file(&pid_file).expect("removed");
+        kill_process(Pid::from_raw(pid.cast_signed()).expect("a PID"), Signal::CONT).expect("it runs");
+        loaded
+    };
+    assert_no_address_moves(lab, |lab, node| {
+        let early = std::thread::scope(|scope| {
+            let inspector = scope.spawn(inspect);
+            lab.upgrade_with(node, &format!("--binary {}", script.display()));
+            inspector.join().expect("no panic")
+        });
+        assert!(
+            !early.is_empty(),
+            "node {node} had no program when the store was closed"
+        );
+        assert_eq!(programs(lab.pid(node)), early, "node {node} has loaded another program");
+    });
 }
 
 pub(crate) fn upgrade_fails_if_the_new_process_sends_no_heartbeat(lab: &mut Lab) {

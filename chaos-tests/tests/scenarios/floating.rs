@@ -19,6 +19,7 @@ fn failover() {
         .run(floating_failover::an_owner_that_is_cut_from_raft_serves_until_it_hands_over)
         .run(floating_failover::blocked_heartbeats_are_reported_and_failover_still_works)
         .run(floating_failover::one_survivor_serves_everything_also_after_a_cold_start)
+        .run(in_place_upgrade_floating::new_process_loads_its_program_before_the_store_is_closed)
         .run(in_place_upgrade_floating::old_process_keeps_the_addresses_until_the_new_one_sends_heartbeats)
         .run(in_place_upgrade_floating::upgrade_fails_if_the_new_process_sends_no_heartbeat)
         .finish();

@@ -57,6 +57,7 @@ use self::floods::Floods;
 use self::flow_table::{FlowTable, import_new};
 pub(crate) use self::flow_table::{Handovers, Readmit, Sweep};
 use self::keys::RecordKey;
+pub(crate) use self::keys::exporter_has_program;
 use self::peer_probes::PeerProbes;
 use self::peers::Peer;
 use self::program::Program;
@@ -67,7 +68,7 @@ use self::second_chance::Announcers;
 pub(crate) use self::services::{AutoKey, Services};
 use self::tickles::Tickles;
 use crate::connections::SharedList;
-use crate::kernel::{Attachments, LoadError, Slots};
+use crate::kernel::{Attachments, Kernel, LoadError, Slots};
 use crate::lifetime::SECOND;
 use crate::metrics::Metrics;
 use crate::problem::HostProblem;
@@ -133,6 +134,8 @@ pub(crate) struct Engine {
     pub(crate) is_standing_by: bool,
     /// The flow table of the previous process.
     pub(crate) inherited: Option<Slots>,
+    /// The program that an in-place upgrade has loaded ahead of the first plan.
+    pub(crate) preloaded: Option<Kernel>,
     /// The record key of the previous process, until the program is loaded.
     inherited_key: Option<RecordKey>,
     /// The floating addresses that have left the node since the last tick.
@@ -207,6 +210,7 @@ impl Engine {
             is_stale: false,
             is_standing_by: false,
             inherited: None,
+            preloaded: None,
             inherited_key: None,
             lost_addresses: BTreeSet::new(),
             problems: BTreeMap::new(),
@@ -337,7 +341,8 @@ impl Engine {
     }
 
     fn load(&mut self, slots: u32) -> Result<(), LoadError> {
-        let mut running = Running::load(slots)?;
+        let preloaded = self.preloaded.take().filter(|kernel| kernel.slots.len() == slots);
+        let mut running = Running::new(preloaded.map_or_else(|| Kernel::load(slots), Ok)?)?;
         if self.running.is_some() {
             self.inputs.peers.values_mut().for_each(Peer::start_over);
         }
@@ -369,7 +374,7 @@ impl Engine {
 
     /// Attaches in place of another process's program.
     pub(crate) fn activate(&mut self) {
-        self.is_standing_by = false;
+        (self.is_standing_by, self.preloaded) = (false, None);
         self.inputs.peers.values_mut().for_each(Peer::resume);
         let inherited = self.inherited.take();
         let Some(running) = &mut self.running else { return };

@@ -1,6 +1,7 @@
 //! The forwarder of a node.
 
 mod handover;
+mod preload;
 mod proxied;
 mod threads;
 
@@ -25,6 +26,7 @@ use guideway_plan::session::{LocalSessionId, SessionDetail, SessionRow};
 use guideway_plan::{NodeId, Plan};
 use rustix::event::{EventfdFlags, eventfd};
 
+pub use self::preload::PreloadedProgram;
 use crate::connections::SharedList;
 use crate::engine::{Engine, ProxySources, Services, now};
 use crate::kernel::{LoadError, Slots, TestRun};

@@ -87,7 +87,7 @@ pub mod support;
 mod tables;
 mod verdict;
 
-pub use self::forwarder::{Forwarder, Pull};
+pub use self::forwarder::{Forwarder, PreloadedProgram, Pull};
 pub use self::host::interfaces_with_lro;
 pub use self::kernel::{LoadError, Privileges, TestRun, missing_prerequisite, probe};
 pub use self::problem::{HostProblem, ProbeResults};

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   old process                             new process
-//!   serves                  ── Hello, sections, Offer ─▶  checks configuration and formats
+//!   serves                  ── Hello, sections, Offer ─▶  checks configuration and formats, loads the BPF program
 //!                           ◀───────── Checked ─────────
 //!   closes its store        ──────── StoreClosed ──────▶  opens the store, compiles its plan
 //!                           ◀──────── Prepared ─────────

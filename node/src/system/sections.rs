@@ -56,6 +56,10 @@ impl Sections {
         (listener.local_addr().ok()? == address).then_some(listener)
     }
 
+    pub(crate) fn get(&self, name: &str) -> Option<&Section> {
+        self.0.get(name)
+    }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&String, &Section)> {
         self.0.iter()
     }

@@ -26,6 +26,11 @@ struct Keys {
     disconnected: Vec<(NodeId, Status)>,
 }
 
+/// Whether the process that exported these keys has loaded the program.
+pub(crate) fn exporter_has_program(bytes: &[u8]) -> bool {
+    stream::decode::<Keys>(bytes).is_some_and(|(keys, _)| keys.own.is_some())
+}
+
 impl Engine {
     pub(crate) fn export_keys(&self) -> Vec<u8> {
         let own = self.running.as_ref().map(|running| RecordKey {

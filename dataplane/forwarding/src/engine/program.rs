@@ -33,9 +33,9 @@ pub(crate) struct Program {
 }
 
 impl Program {
-    pub(super) fn load(slots: u32) -> Result<Program, LoadError> {
+    pub(super) fn new(kernel: Kernel) -> Result<Program, LoadError> {
         Ok(Program {
-            kernel: Kernel::load(slots)?,
+            kernel,
             routes: Routes::open(&[].into())?,
             sources: Arc::default(),
             local_delivery: LocalDelivery::default(),

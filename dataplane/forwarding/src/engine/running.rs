@@ -22,7 +22,7 @@ use super::traces::Traces;
 use super::transparent::ReturnPaths;
 use super::{Inputs, PeerProbes, Program, Routes, now, number};
 use crate::abi::{self, FIRST_PORT, PortSpan, config_flag};
-use crate::kernel::{Attachments, LoadError, MAX_OWN_ADDRESSES};
+use crate::kernel::{Attachments, Kernel, LoadError, MAX_OWN_ADDRESSES};
 use crate::lifetime::SECOND;
 use crate::problem::ProbeResults;
 
@@ -57,9 +57,10 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    pub(super) fn load(slots: u32) -> Result<Running, LoadError> {
+    pub(super) fn new(kernel: Kernel) -> Result<Running, LoadError> {
+        let slots = kernel.slots.len();
         Ok(Running {
-            program: Program::load(slots)?,
+            program: Program::new(kernel)?,
             flows: FlowTable::new(slots),
             import: Import::default(),
             listeners: Listeners::default(),

@@ -84,7 +84,7 @@ pub(super) fn start(
     Ok((planes, import))
 }
 
-/// The program is loaded with the first plan. In an upgrade it is attached only after the commit.
+/// The program is loaded with the first plan. An upgrade usually has loaded it already, and attaches it only after the commit.
 fn start_forwarding(
     config: &Config,
     (consensus, data_plane): (&Consensus, &DataPlane),
@@ -101,6 +101,9 @@ fn start_forwarding(
         taken.map_err(StartError::Forwarding)?;
         if let Some(keys) = predecessor.sections.take(FORWARDING_KEYS) {
             started.forwarder.import_keys(&keys.payload);
+        }
+        if let Some(program) = predecessor.program.take() {
+            started.forwarder.set_preloaded(program);
         }
     }
     let state = consensus.watch().borrow().state.clone();

@@ -151,7 +151,7 @@ impl Node {
         control: &ControlSocket,
         timeout: Duration,
     ) -> Result<String, OldProcessError> {
-        successor.begin("checking the configuration and the formats", timeout)?;
+        successor.begin("checking the configuration and loading the BPF program", timeout)?;
         let formats = FORMATS.to_vec();
         successor.send(&Message::Hello { formats })?;
         successor.send_sections(&self.early_sections(control)?)?;

@@ -12,12 +12,13 @@ use guideway_admin::node_info::VERSION;
 use guideway_config::Config;
 use guideway_consensus::{Consensus, CredentialsError, identity_summary};
 use guideway_dataplane::plane::upgrade::{Import, ImportError};
+use guideway_forwarding::PreloadedProgram;
 use guideway_model::{Incarnation, State};
 use guideway_system::channel::{Channel, Frame};
 use guideway_vip::Handover;
 
-use super::FLOATING_ADDRESSES;
 use super::protocol::{FORMATS, Message, Offer};
+use super::{FLOATING_ADDRESSES, FORWARDING, FORWARDING_KEYS};
 use crate::parts::Parts;
 use crate::system::notify;
 use crate::system::sections::{Section, Sections};
@@ -82,12 +83,14 @@ pub(in crate::lifecycle) struct Predecessor<'a> {
     offer: Offer,
     /// The early sections, and after [`Predecessor::receive_sessions`] the late ones too.
     pub(in crate::lifecycle) sections: Sections,
+    /// This process's BPF program, until the forwarder takes it.
+    pub(in crate::lifecycle) program: Option<PreloadedProgram>,
     applied: u64,
     pub(in crate::lifecycle) is_caught_up: bool,
 }
 
 impl<'a> Predecessor<'a> {
-    /// Checks that this binary can take over with `config`, and waits until the store is free.
+    /// Checks that this binary can take over with `config`, loads the BPF program, and waits until the store is free.
     pub(in crate::lifecycle) fn handshake(
         channel: &'a Channel,
         config: &Config,
@@ -104,6 +107,7 @@ impl<'a> Predecessor<'a> {
             return Err(unexpected());
         };
         check(&offer, config)?;
+        let program = preload(&sections, config);
         let version = VERSION.to_owned();
         channel.send(&Message::Checked { version })?;
         parts.upgrade_step("checked");
@@ -115,6 +119,7 @@ impl<'a> Predecessor<'a> {
             parts,
             offer,
             sections,
+            program,
             applied,
             is_caught_up,
         })
@@ -195,6 +200,12 @@ fn check(offer: &Offer, config: &Config) -> Result<(), TakeOverError> {
     // The version of identity.json rises with those of the log and the snapshots.
     identity_summary(&config.data_dir)?;
     Ok(())
+}
+
+fn preload(sections: &Sections, config: &Config) -> Option<PreloadedProgram> {
+    let has_table = !sections.get(FORWARDING)?.descriptors.is_empty();
+    let keys = sections.get(FORWARDING_KEYS).map_or(&[][..], |keys| &keys.payload);
+    PreloadedProgram::load(config.forwarding_max_flows, has_table, keys)
 }
 
 /// Collects sections, and returns the next other frame.
