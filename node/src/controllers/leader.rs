@@ -123,7 +123,8 @@ impl LeaderTask {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let endpoints = reports::endpoints_to_count(&applied.borrow().state);
+            let requested = applied.borrow().state.clone();
+            let endpoints = reports::endpoints_to_count(&requested);
             let leads = || self.consensus.status().role == Role::Leader;
             let Some(endpoints) = endpoints.filter(|_| leads()) else {
                 continue;
@@ -140,6 +141,9 @@ impl LeaderTask {
             });
             let counted = results.await.responses.into_iter().collect();
             let state = applied.borrow().state.clone();
+            if reports::has_lost_node(&requested, &state) {
+                continue;
+            }
             for report in reports::reports(&state, &counted, self.consensus.time()) {
                 self.propose(report).await;
             }

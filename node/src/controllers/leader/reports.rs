@@ -34,6 +34,13 @@ pub(super) fn endpoints_to_count(state: &State) -> Option<Vec<SocketAddr>> {
     any.then(|| endpoints.into_iter().collect())
 }
 
+/// Whether a node that was live when the counts were requested is not live now. Such counts are void: its peers may have left its
+/// forwarded sessions for it to count, and a report has no count of a lost node.
+pub(super) fn has_lost_node(requested: &State, now: &State) -> bool {
+    let mut live = requested.nodes().filter(|(_, record)| record.live);
+    live.any(|(node, _)| !now.node(node).is_some_and(|record| record.live))
+}
+
 /// A report for each Drain whose counts have changed.
 pub(super) fn reports(state: &State, counted: &BTreeMap<NodeId, Counted>, now: UnixMillis) -> Vec<Command> {
     let differing = state.drains().filter_map(|drain| {
@@ -206,6 +213,16 @@ mod tests {
     fn no_drain_needs_no_count() {
         assert_eq!(endpoints_to_count(&State::default()), None);
         assert_eq!(endpoints_to_count(&state()), Some(vec![endpoint(1), endpoint(2)]));
+    }
+
+    #[test]
+    fn only_a_loss_since_the_request_voids_the_counts() {
+        let (requested, mut now) = (state(), state());
+        assert!(!has_lost_node(&requested, &now));
+        let (node, incarnation) = (NodeId(2), Incarnation(1));
+        fixture::apply(&mut now, fixture::NOW, Command::NodeDown { node, incarnation });
+        assert!(has_lost_node(&requested, &now));
+        assert!(!has_lost_node(&now, &requested), "a node that returns voids nothing");
     }
 
     #[test]
