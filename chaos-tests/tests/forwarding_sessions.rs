@@ -166,7 +166,11 @@ fn watched_and_closed(site: &Site, mode: Mode) {
         let answer = api
             .send_as("DELETE", &path, "application/json", b"")
             .expect("an answer");
-        assert!(answer.is_success(), "{}", answer.text());
+        assert!(
+            answer.is_success(),
+            "{} for {connection:?}, added as {added}",
+            answer.text()
+        );
         connection.assert_reset();
         assert_eq!(next("DELETED")["status"]["closeReason"], "killed");
         route.logged(site, connection.client, "killed");
