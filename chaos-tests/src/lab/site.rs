@@ -221,7 +221,7 @@ impl Site {
         }
     }
 
-    fn sources(&self) -> impl Iterator<Item = IpAddr> {
+    pub(crate) fn sources(&self) -> impl Iterator<Item = IpAddr> {
         (FIRST_SOURCE..)
             .take(NODES.len() - usize::from(self.lab.has(Feature::Witness)))
             .flat_map(|last| self.backend_host(last))

@@ -10,6 +10,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use rustix::process::Signal;
+use serde_json::json;
 
 use super::{check_equal_states, check_writes, write};
 use crate::chaos::oracle::agreement;
@@ -21,7 +22,7 @@ use crate::lab::{NODES, OUTSIDE, Setup, others};
 use crate::wait::{self, StopOnDrop};
 use crate::workload::clients::{self, Connection};
 use crate::workload::servers::SMALL;
-use crate::{binary, in_place, process, program};
+use crate::{binary, in_place, manifest, process, program};
 
 /// Far longer than a failover and the retransmission backoff that follows it.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -291,7 +292,13 @@ fn start_site() -> Site {
     let version = program::must(program::command(&binary::guideway().to_string_lossy()).arg("--version"));
     let mut layout = Site::layout();
     if !version.split_whitespace().any(|word| word == "0.2.0") {
-        return Site::start_with(Topology::Layer2, &Setup::Plain, &layout);
+        let site = Site::start_with(Topology::Layer2, &Setup::Plain, &layout);
+        // Unless the pool names its interface, 0.3.0 and 0.4.0 look for two neighbouring addresses on that of the default route. A node
+        // that stands in for a lost one for some seconds then takes itself for isolated, and gives up its addresses.
+        let addresses: Vec<String> = site.sources().map(|address| address.to_string()).collect();
+        let fields = json!({"purpose": "Source", "interface": "eth0"});
+        (site.lab.api(1)).apply(&manifest::address_pool("sources", &addresses, fields));
+        return site;
     }
     // 0.2.0 works neither beside a VPN's marks nor beside a TCX program.
     layout.profile = Profile::of([]);
