@@ -40,7 +40,9 @@ fn slow_binary(lab: &Lab) -> (PathBuf, UnixListener) {
 fn mutant_script(lab: &Lab, name: &str, prefix: &str) -> PathBuf {
     let script = lab.boxes().folder(1).join(name);
     let line = format!("{prefix} exec '{}' \"$@\"", binary::mutant().display());
-    std::fs::write(&script, format!("#!/bin/sh\n{line}\n")).expect("written");
+    // The old process passes on the fault of an earlier case.
+    let unset = "unset GUIDEWAY_UPGRADE_FAULT GUIDEWAY_HOLD_ADDRESSES";
+    std::fs::write(&script, format!("#!/bin/sh\n{unset}\n{line}\n")).expect("written");
     std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).expect("chmod");
     script
 }
