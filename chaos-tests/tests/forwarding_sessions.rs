@@ -151,7 +151,10 @@ fn watched_and_closed(site: &Site, mode: Mode) {
     );
     let mut watch = Watch::open(&api.url(&format!("{OWN}/sessions?{query}"))).expect("a watch");
     for family in FAMILIES {
-        let connection = route.connect(family);
+        // The route's probes may still be reported after the watch has begun. None of them had this port, which is not ephemeral.
+        let client = SocketAddr::new(site.host(OUTSIDE)[family], site.ports());
+        let connection = Connection::open_from(route.target(family), client).expect("a connection");
+        route.assert_mode(connection.client, connection.greeting);
         let mut next = |kind: &str| loop {
             let mut event = watch
                 .event()

@@ -312,8 +312,9 @@ impl Route {
         flow
     }
 
+    /// Checks that the server has seen the source address of the route's mode.
     #[track_caller]
-    fn assert_mode(&self, client: SocketAddr, greeting: Greeting) {
+    pub fn assert_mode(&self, client: SocketAddr, greeting: Greeting) {
         if self.preserves_client_address {
             // Only the proxy chooses another port.
             let is_kept = greeting.peer.ip() == client.ip() && (self.mode == Mode::Proxy || greeting.peer == client);

@@ -42,7 +42,12 @@ pub struct Connection {
 impl Connection {
     /// Connects and reads the greeting.
     pub fn open(server: SocketAddr, from: IpAddr) -> io::Result<Connection> {
-        Connection::greeted(Stream::connect(server, SocketAddr::new(from, 0))?)
+        Connection::open_from(server, SocketAddr::new(from, 0))
+    }
+
+    /// [`Connection::open`] from a given port.
+    pub fn open_from(server: SocketAddr, client: SocketAddr) -> io::Result<Connection> {
+        Connection::greeted(Stream::connect(server, client)?)
     }
 
     /// [`Connection::open`], which sends a preamble first.
