@@ -49,6 +49,8 @@ struct Shared {
     connections: SharedList,
     sessions: AtomicU64,
     is_idle: AtomicBool,
+    /// A copy of [`Engine::scanned_generation`], written under the engine's lock.
+    scanned: AtomicU64,
     /// A copy of the engine's, which can be read while the program is being loaded.
     problems: Mutex<BTreeMap<HostProblem, String>>,
     is_stopping: Mutex<bool>,
@@ -87,6 +89,7 @@ impl Forwarder {
             engine: Mutex::new(engine),
             sessions: AtomicU64::new(0),
             is_idle: AtomicBool::new(false),
+            scanned: AtomicU64::new(u64::MAX),
             problems: Mutex::default(),
             is_stopping: Mutex::new(false),
             stopped: Condvar::new(),
@@ -131,6 +134,7 @@ impl Forwarder {
         let mut engine = self.shared.engine();
         engine.set_services(services);
         engine.reconcile(true);
+        (self.shared.scanned).fetch_min(engine.scanned_generation(), Ordering::AcqRel);
         if !engine.running.as_ref().is_some_and(|running| running.has_table()) {
             refused.extend(
                 engine
@@ -140,6 +144,12 @@ impl Forwarder {
             );
         }
         refused
+    }
+
+    /// Whether the observer has been told of the pins that the affinity entries need for a generation of a plan that was applied. Does not
+    /// block.
+    pub fn has_scanned(&self, generation: u64) -> bool {
+        self.shared.scanned.load(Ordering::Acquire) >= generation
     }
 
     /// The listeners in mode Auto that this node should forward now.

@@ -19,6 +19,9 @@ pub trait Observer: Send + Sync {
     /// Receives changes to the pins that the node needs for affinity entries. Each hold is released once.
     fn move_pins(&self, _moves: &[PinMove]) {}
 
+    /// Called when [`Forwarder::has_scanned`](crate::Forwarder::has_scanned) has become true for a generation.
+    fn on_scanned(&self) {}
+
     /// Called when [`Forwarder::is_idle`](crate::Forwarder::is_idle) has become false.
     fn on_activity(&self) {}
 }
@@ -146,6 +149,11 @@ impl<A: Observer, B: Observer> Observer for (Arc<A>, Arc<B>) {
     fn move_pins(&self, moves: &[PinMove]) {
         self.0.move_pins(moves);
         self.1.move_pins(moves);
+    }
+
+    fn on_scanned(&self) {
+        self.0.on_scanned();
+        self.1.on_scanned();
     }
 
     fn on_activity(&self) {

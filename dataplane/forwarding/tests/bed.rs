@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 
 use aya::maps::MapData;
 use aya::programs::{SchedClassifier, loaded_programs};
-use guideway_forwarding::{Cluster, Config, Event, FloatingAddress, Forwarder, Member, Observer, Report, TestRun};
+use guideway_forwarding::{
+    Cluster, Config, Event, FloatingAddress, Forwarder, Member, Observer, PinMove, Report, TestRun,
+};
 use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
 use guideway_netns::Namespace;
 use guideway_plan::meta::Uid;
@@ -182,15 +184,19 @@ pub(crate) fn exchange([first, second]: &[Node; 2]) {
     second.pull_from(first);
 }
 
-/// Keeps the first events.
+/// Keeps the first events, and the changes to pins.
 #[derive(Default)]
-struct Events(Mutex<Vec<Event>>);
+struct Events(Mutex<Vec<Event>>, Mutex<Vec<PinMove>>);
 
 impl Observer for Events {
     fn report(&self, reports: &[Report]) {
         let mut events = self.0.lock().expect("no panic");
         let room = 10_000_usize.saturating_sub(events.len());
         events.extend(reports.iter().take(room).map(|report| report.event));
+    }
+
+    fn move_pins(&self, moves: &[PinMove]) {
+        self.1.lock().expect("no panic").extend(moves);
     }
 }
 
@@ -296,6 +302,10 @@ impl Node {
 
     pub(crate) fn events(&self) -> Vec<Event> {
         self.events.0.lock().expect("no panic").clone()
+    }
+
+    pub(crate) fn pin_moves(&self) -> Vec<PinMove> {
+        self.events.1.lock().expect("no panic").clone()
     }
 
     /// The ingress program. Unlike [`Node::run`], several threads can run it at once.

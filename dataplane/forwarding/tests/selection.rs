@@ -5,14 +5,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_forwarding::{Event, Failure};
+use guideway_forwarding::{Event, Failure, PinMove};
 use guideway_plan::node::Protocol;
 use guideway_plan::pin::Pins;
 use guideway_plan::plan::{AffinityKind, Algorithm, ClientSettings, EndpointPhase, Entry, Pool, Why};
 use guideway_plan::resource::ForwardingMode;
 
 use crate::bed::frames::{IN, ends, syn, tcp, udp};
-use crate::bed::{DROP, Node, SEED, client, mode, plan, pool, socket, vip};
+use crate::bed::{DROP, Node, SEED, client, mode, plan, pool, socket, until, vip};
 use crate::packets::connect;
 
 pub(crate) const STICKY: AffinityKind = AffinityKind::ClientIp {
@@ -89,6 +89,26 @@ fn a_sticky_client_keeps_its_endpoint_when_the_table_changes() {
             .count(),
         20
     );
+}
+
+#[test]
+fn a_generation_is_scanned_only_when_its_pins_are_requested() {
+    let (node, socket) = (Node::start(1, 4096), socket(true, Protocol::Tcp));
+    assert!(node.forwarder.has_scanned(1), "a witness never gets a plan");
+    node.apply(&plan(socket, nat(true, &[1, 1]), ClientSettings::default()));
+    assert!(node.forwarder.has_scanned(1), "without affinity there are no entries");
+
+    let [mut before, mut after] = [nat(true, &[1, 1]), nat(true, &[1, 1, 1000])];
+    (before.affinity.kind, after.affinity.kind) = (STICKY, STICKY);
+    let key = before.pin_key(before.flow_key(socket, client(true, 1)));
+    node.apply(&plan(socket, before, ClientSettings::default()));
+    let endpoint = connect(&node, client(true, 1), vip(true)).1;
+    let mut changed = plan(socket, after, ClientSettings::default());
+    changed.prepared = Some(2);
+    node.apply(&changed);
+    until("the scan", || node.forwarder.has_scanned(2).then_some(()));
+    assert_eq!(node.pin_moves(), [PinMove::Hold(key, endpoint)]);
+    assert!(!node.forwarder.has_scanned(3));
 }
 
 #[test]

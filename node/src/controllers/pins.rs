@@ -22,6 +22,7 @@ use guideway_model::{Command, Outcome};
 use guideway_system::text::duration;
 use tokio::sync::watch;
 
+use crate::data_path::forwarding::Forwarding;
 use crate::parts::Parts;
 use crate::telemetry::metrics::NodeMetrics;
 
@@ -46,9 +47,10 @@ pub(crate) trait Pinning: Send + Sync {
     fn set_pins(&self, pins: Arc<Pins>);
 }
 
-/// [`Pinning`] for the real data plane, filtered by the hooks.
+/// [`Pinning`] for the proxy and kernel forwarding, filtered by the hooks.
 pub(crate) struct Pinned {
     pub(crate) data_plane: Arc<DataPlane>,
+    pub(crate) forwarding: Arc<Forwarding>,
     pub(crate) parts: Arc<dyn Parts>,
 }
 
@@ -70,7 +72,8 @@ impl Pinning for Pinned {
     }
 
     fn walked(&self) -> Option<u64> {
-        self.data_plane.walked()
+        // The forwarder gets each plan before the proxy does.
+        (self.data_plane.walked()).filter(|generation| self.forwarding.forwarder.has_scanned(*generation))
     }
 
     fn set_pins(&self, pins: Arc<Pins>) {

@@ -15,7 +15,7 @@ use guideway_plan::plan::{Pool, Why};
 use siphasher::sip::SipHasher24;
 
 use super::services::scope;
-use super::{Inputs, Program, number};
+use super::{Engine, Inputs, Program, number};
 use crate::abi::{self, Flow, Tuple, flag};
 use crate::kernel::Slot;
 use crate::session::PinMove;
@@ -42,6 +42,17 @@ pub(crate) struct AffinityPins {
     replaces: BTreeMap<u32, u64>,
     /// The changes that the observer has not been told of.
     pub(crate) moves: Vec<PinMove>,
+    /// The generation that the plan had when the last complete sweep began.
+    pub(crate) scanned: u64,
+}
+
+impl Engine {
+    /// The last generation for which all affinity entries have requested their pins; the maximum if there can be no entries.
+    pub(crate) fn scanned_generation(&self) -> u64 {
+        let has_pools = (self.inputs.services.iter()).any(|services| !services.affinity_pools.scopes.is_empty());
+        let running = self.running.as_ref().filter(|running| has_pools && running.has_table());
+        running.map_or(u64::MAX, |running| running.flows.affinity_pins.scanned)
+    }
 }
 
 impl AffinityPools {

@@ -217,6 +217,11 @@ impl Services {
         PlanFilter::new(is_indexed)
     }
 
+    /// The prepared generation, or the active one while none is prepared.
+    pub(super) fn latest_generation(&self) -> u64 {
+        self.plan.prepared.unwrap_or(self.plan.generation)
+    }
+
     /// Without `allows_handover`, a peer may not be able to continue a connection that was handed over.
     pub(crate) fn of(
         whole: Arc<Plan>,

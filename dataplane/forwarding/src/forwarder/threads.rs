@@ -58,6 +58,9 @@ impl Shared {
                 (next_sweep, until_census) = (Instant::now() + SWEEP_INTERVAL, until_census - 1);
                 self.tick();
                 let slots = self.sweep(observer, Sweep::new(until_census == 0));
+                if self.publish_scan(&self.engine()) {
+                    observer.on_scanned();
+                }
                 let is_idle = self.engine().update_idleness();
                 if self.is_idle.swap(is_idle, Ordering::AcqRel) && !is_idle {
                     observer.on_activity();
@@ -102,6 +105,13 @@ impl Shared {
             }
         }
         sweep.slots()
+    }
+
+    /// Updates what [`Forwarder::has_scanned`](super::Forwarder::has_scanned) reads, and returns whether that has advanced. Only the
+    /// sweeping thread may call it, after the observer has had the sweep's pins.
+    fn publish_scan(&self, engine: &Engine) -> bool {
+        let generation = engine.scanned_generation();
+        self.scanned.swap(generation, Ordering::AcqRel) < generation
     }
 
     fn tick(&self) {

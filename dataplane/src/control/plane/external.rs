@@ -91,6 +91,11 @@ impl ExternalReporter {
         self.shared.replace_pin(replacement);
     }
 
+    /// Has [`Observer::pins_needed`](crate::Observer::pins_needed) called, because a scan of external sessions for their pins has ended.
+    pub fn note_scan(&self) {
+        self.shared.inbox.request(|requests| requests.pins_needed = true);
+    }
+
     /// Feeds the outcome of a connection attempt to the endpoint's health checks.
     pub fn note_attempt(&self, (route, pool): (&Arc<str>, &Arc<Pool>), endpoint: SocketAddr, was_accepted: bool) {
         let event = if was_accepted {

@@ -98,6 +98,10 @@ impl Observer for Reports {
         self.activity.notify_waiters();
     }
 
+    fn on_scanned(&self) {
+        self.reporter.note_scan();
+    }
+
     fn move_pins(&self, moves: &[PinMove]) {
         for change in moves {
             match *change {

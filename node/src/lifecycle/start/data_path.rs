@@ -55,11 +55,12 @@ pub(super) fn start(
         None => (DataPlane::start(settings, Arc::new(observer))?, None),
     };
     let data_plane = Arc::new(data_plane);
+    let forwarding = start_forwarding(config, (consensus, &data_plane), &**parts, predecessor)?;
     let pins = PinPublisher::new(Arc::new(Pinned {
         data_plane: data_plane.clone(),
+        forwarding: forwarding.clone(),
         parts: parts.clone(),
     }));
-    let forwarding = start_forwarding(config, (consensus, &data_plane), &**parts, predecessor)?;
     let data_path = DataPath::new(consensus, member.plan.clone(), data_plane.clone(), forwarding.clone());
     // Before the first plan, so that a restart admits no banned client.
     data_path.set_bans(bans::table(&data_path.state(), consensus.agreed_time()));

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::orphans::may_end_unnoticed;
 use super::tracked::{Kind, Tracked, state, tenths};
 use crate::abi::{self, Code, FIRST_PORT, FROM_CLIENT, FROM_ENDPOINT, Flow, Operation, flag, mode};
-use crate::engine::services::Service;
+use crate::engine::services::{Service, Services};
 use crate::engine::source_choice::SourceChoice;
 use crate::engine::{Engine, FlowTable, Inputs, Program, now, number};
 use crate::kernel::{DirtySlots, Slot};
@@ -32,6 +32,8 @@ const ACTIVE: u32 = flag::ACTIVE[FROM_CLIENT] | flag::ACTIVE[FROM_ENDPOINT];
 pub(crate) struct Sweep {
     next: u32,
     is_full: bool,
+    /// The plan's latest generation when the sweep began.
+    generation: u64,
     /// By [`Kind`], without free slots.
     counts: [u32; 4],
     census: Option<SlotUsage>,
@@ -85,6 +87,7 @@ impl Engine {
         let inputs = &self.inputs;
         if sweep.next == 0 {
             sweep.is_full = running.flows.is_full_sweep_due();
+            sweep.generation = inputs.services.as_ref().map_or(0, Services::latest_generation);
             (running.flows.needs_full_sweep, running.flows.floods.needs_full_sweep) = (false, false);
             running.flows.floods.begin_counting(&running.program);
             if let Some(census) = &mut sweep.census {
@@ -107,6 +110,7 @@ impl Engine {
         if end < used {
             return true;
         }
+        running.flows.affinity_pins.scanned = sweep.generation;
         let (capacity, half_open) = (
             running.program.kernel.slots.len(),
             running.program.kernel.state().half_open,
