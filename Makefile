@@ -40,7 +40,7 @@ test-long: ## As root: the parts of test-all with the slow tests, and rustdoc
 	@PART='crates failover dashboard rest' scripts/test-all.sh
 
 test-kernels: ## As root: NIC drivers, bonds and bad links under Debian's kernels in QEMU; takes FILTER (docs/development/kernel-tests.md)
-	@PART='kernel-bonds kernel-links kernel-6.1 kernel-6.12' scripts/test-all.sh
+	@PART='kernel-bonds kernel-links kernel-packets kernel-6.1 kernel-6.12' scripts/test-all.sh
 
 test-arm64: ## As root: cross-build the packages, and run an arm64 node under QEMU beside native ones (docs/development/kernel-tests.md)
 	@scripts/test-arm64.sh

@@ -8,7 +8,7 @@ source scripts/steps.sh
 
 all_parts=(
   crates forwarding failover kubernetes dashboard upgrade-0.1 upgrade-0.2 upgrade-0.3 upgrade-0.4
-  kernel-bonds kernel-links kernel-6.1 kernel-6.12 ansible-2.14 ansible-2.19 keycloak rest
+  kernel-bonds kernel-links kernel-packets kernel-6.1 kernel-6.12 ansible-2.14 ansible-2.19 keycloak rest
 )
 
 # A failure does not hide the results of the later commands.
@@ -65,6 +65,7 @@ kernel_tests() {
 
 part_kernel_bonds() { kernel_tests part-kernel-bonds; }
 part_kernel_links() { kernel_tests part-kernel-links; }
+part_kernel_packets() { kernel_tests part-kernel-packets; }
 part_kernel_6.1() { kernel_tests part-kernel-6-1; }
 part_kernel_6.12() { kernel_tests part-kernel-6-12; }
 
