@@ -311,9 +311,20 @@ fn assert_ban_applies(site: &Site, routes: &[Route]) {
     }
 }
 
-/// The tests of `dataplane/forwarding/tests/`, which compare the program's output byte by byte.
 #[test]
-fn packet_tests_pass_on_linux_6_1() {
+fn packet_tests_of_rewriting_pass_on_linux_6_1() {
+    run_packet_tests("packets");
+}
+
+#[test]
+fn packet_tests_of_replication_pass_on_linux_6_1() {
+    run_packet_tests("replication");
+}
+
+/// Runs a module of `dataplane/forwarding/tests/`, whose tests compare the program's output byte by byte.
+///
+/// Each test is a command of its own, because a slow host cannot emulate them all within the time limit of one command.
+fn run_packet_tests(module: &str) {
     let tests = std::env::var_os("FORWARDING_TESTS").expect("make test-kernels names the executable");
     let boxes = Boxes::make(0);
     let guest = Guest::boot(
@@ -323,6 +334,11 @@ fn packet_tests_pass_on_linux_6_1() {
             ..Machine::new("6.1")
         },
     );
-    let output = guest.must("/root/forwarding-* packets:: replication::");
-    assert!(output.contains("packets::") && output.contains(" 0 failed"), "{output}");
+    let list = guest.must(&format!("/root/forwarding-* --list {module}::"));
+    let names: Vec<&str> = list.lines().filter_map(|line| line.strip_suffix(": test")).collect();
+    assert!(!names.is_empty(), "{list}");
+    for name in names {
+        let output = guest.must(&format!("/root/forwarding-* --exact {name}"));
+        assert!(output.contains(" 1 passed; 0 failed"), "{output}");
+    }
 }
