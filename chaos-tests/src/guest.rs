@@ -39,8 +39,10 @@ pub struct Machine {
     pub image: String,
     /// The Debian package for an arm64 machine; `None` for x86-64 and the package of this build.
     pub arm64_package: Option<PathBuf>,
-    /// CPUs, and queues of each virtio NIC.
+    /// Its CPUs.
     pub cpus: u8,
+    /// The queues of each virtio NIC.
+    pub queues: u8,
     /// Its NICs.
     pub nics: Vec<Nic>,
     /// Files that appear in `/root`.
@@ -75,6 +77,12 @@ impl Machine {
         Machine::with_package(kernel, Some(package))
     }
 
+    /// Adds a second CPU. On a slow host, a node that starts on one emulated CPU misses its heartbeats for minutes.
+    #[must_use]
+    pub fn with_two_cpus(self) -> Machine {
+        Machine { cpus: 2, ..self }
+    }
+
     fn with_package(kernel: &'static str, arm64_package: Option<PathBuf>) -> Machine {
         let architecture = if arm64_package.is_some() { "arm64" } else { "amd64" };
         let image = program::must(script("scripts/guest/image.sh").args([kernel, architecture]));
@@ -83,6 +91,7 @@ impl Machine {
             image: image.trim().to_owned(),
             arm64_package,
             cpus: 1,
+            queues: 1,
             nics: Vec::new(),
             files: Vec::new(),
         }
@@ -118,8 +127,11 @@ impl Machine {
         for (index, Nic { name, driver }) in self.nics.iter().enumerate() {
             let (device, queues) = match *driver {
                 "virtio_net" => (
-                    format!("virtio-net-pci,mq=on,vectors={},speed=1000,duplex=full", 2 * cpus + 2),
-                    cpus,
+                    format!(
+                        "virtio-net-pci,mq=on,vectors={},speed=1000,duplex=full",
+                        2 * self.queues + 2
+                    ),
+                    self.queues,
                 ),
                 other => (other.to_owned(), 1),
             };

@@ -148,6 +148,7 @@ fn two_cpus_with_several_queues_upgrade_in_place() {
     let mut lab = start_on(
         Machine {
             cpus: 2,
+            queues: 2,
             ..Machine::new("6.1")
         },
         "virtio_net",
@@ -205,7 +206,7 @@ fn auto_survives_on_linux_6_12() {
 
 fn auto_survives(kernel: &'static str) {
     // It may download the kernel, which the lab cannot.
-    let machine = Machine::new(kernel);
+    let machine = Machine::new(kernel).with_two_cpus();
     let mut site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout().for_guest());
     let forwarded = ["TCP", "UDP"].map(|protocol| Route::served(&site, protocol, Mode::Nat));
     site.lab.join_guest(machine, "virtio_net", Wiring::Plain);
@@ -232,7 +233,7 @@ fn handover_survives_on_linux_6_12() {
 
 fn handover_survives(kernel: &'static str) {
     // It may download the kernel, which the lab cannot.
-    let machine = Machine::new(kernel);
+    let machine = Machine::new(kernel).with_two_cpus();
     let mut site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout().for_guest());
     let routes = Preamble::HANDED_OVER.map(|preamble| Route::with_preamble(&site, preamble).with_servers(&site));
     routes.iter().for_each(|route| route.serve(&site));
@@ -242,6 +243,8 @@ fn handover_survives(kernel: &'static str) {
     routes.iter().for_each(|route| route.serve(&site));
     let mut load = Load::new(STALL_TIMEOUT);
     load.add(&routes, 4);
+    // Proxying all eight at once can take so much of the emulated CPUs that the node loses its addresses.
+    site.wait_sample(&[GUEST], "guideway_dataplane_kernel_handovers_total", &[], 4.0);
     site.lab.must(OUTSIDE, "echo 0 >/proc/sys/net/ipv4/tcp_timestamps");
     load.add(&routes, 4);
     site.wait_sample(&[GUEST], "guideway_dataplane_kernel_handovers_total", &[], 8.0);
@@ -266,7 +269,7 @@ fn bans_and_syn_cookies_work_on_linux_6_12() {
 }
 
 fn ban_and_flood(kernel: &'static str, nic: &'static str) {
-    let mut lab = GuestSite::start(Machine::new(kernel), nic, Wiring::Plain, Site::layout());
+    let mut lab = GuestSite::start(Machine::new(kernel).with_two_cpus(), nic, Wiring::Plain, Site::layout());
     lab.assert_serves();
     lab.forwarded.retain(|route| route.protocol == "TCP");
     let (site, routes) = (&lab.site, &lab.forwarded);
