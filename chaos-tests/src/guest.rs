@@ -67,20 +67,19 @@ pub struct Guest {
 }
 
 impl Machine {
-    /// One CPU, and no NIC. Call it before entering a lab's network namespace, because it may download the kernel.
+    /// Two CPUs, and no NIC. Call it before entering a lab's network namespace, because it may download the kernel.
+    ///
+    /// On a slow host, a node that starts on one emulated CPU misses its heartbeats for minutes.
     pub fn new(kernel: &'static str) -> Machine {
         Machine::with_package(kernel, None)
     }
 
-    /// Like [`Machine::new`], for arm64.
+    /// Like [`Machine::new`], for arm64 and with one CPU.
     pub fn arm64(kernel: &'static str, package: PathBuf) -> Machine {
-        Machine::with_package(kernel, Some(package))
-    }
-
-    /// Adds a second CPU. On a slow host, a node that starts on one emulated CPU misses its heartbeats for minutes.
-    #[must_use]
-    pub fn with_two_cpus(self) -> Machine {
-        Machine { cpus: 2, ..self }
+        Machine {
+            cpus: 1,
+            ..Machine::with_package(kernel, Some(package))
+        }
     }
 
     fn with_package(kernel: &'static str, arm64_package: Option<PathBuf>) -> Machine {
@@ -90,7 +89,7 @@ impl Machine {
             kernel,
             image: image.trim().to_owned(),
             arm64_package,
-            cpus: 1,
+            cpus: 2,
             queues: 1,
             nics: Vec::new(),
             files: Vec::new(),

@@ -23,7 +23,7 @@ use serde_json::json;
 
 use super::{CHECK_HOST, FOREIGN_FILTER, GuestSite, STALL_TIMEOUT, host_check};
 
-/// With one CPU, and the proxy on this driver.
+/// With the proxy on this driver.
 fn start(kernel: &'static str, nic: &'static str, wiring: Wiring, proxy: &'static str) -> GuestSite {
     start_on(Machine::new(kernel), nic, wiring, proxy)
 }
@@ -147,7 +147,6 @@ fn bridge_with_jumbo_frames_and_a_lossy_link() {
 fn two_cpus_with_several_queues_upgrade_in_place() {
     let mut lab = start_on(
         Machine {
-            cpus: 2,
             queues: 2,
             ..Machine::new("6.1")
         },
@@ -206,7 +205,7 @@ fn auto_survives_on_linux_6_12() {
 
 fn auto_survives(kernel: &'static str) {
     // It may download the kernel, which the lab cannot.
-    let machine = Machine::new(kernel).with_two_cpus();
+    let machine = Machine::new(kernel);
     let mut site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout().for_guest());
     let forwarded = ["TCP", "UDP"].map(|protocol| Route::served(&site, protocol, Mode::Nat));
     site.lab.join_guest(machine, "virtio_net", Wiring::Plain);
@@ -233,7 +232,7 @@ fn handover_survives_on_linux_6_12() {
 
 fn handover_survives(kernel: &'static str) {
     // It may download the kernel, which the lab cannot.
-    let machine = Machine::new(kernel).with_two_cpus();
+    let machine = Machine::new(kernel);
     let mut site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout().for_guest());
     let routes = Preamble::HANDED_OVER.map(|preamble| Route::with_preamble(&site, preamble).with_servers(&site));
     routes.iter().for_each(|route| route.serve(&site));
@@ -269,7 +268,7 @@ fn bans_and_syn_cookies_work_on_linux_6_12() {
 }
 
 fn ban_and_flood(kernel: &'static str, nic: &'static str) {
-    let mut lab = GuestSite::start(Machine::new(kernel).with_two_cpus(), nic, Wiring::Plain, Site::layout());
+    let mut lab = GuestSite::start(Machine::new(kernel), nic, Wiring::Plain, Site::layout());
     lab.assert_serves();
     lab.forwarded.retain(|route| route.protocol == "TCP");
     let (site, routes) = (&lab.site, &lab.forwarded);
@@ -333,6 +332,7 @@ fn run_packet_tests(module: &str) {
     let guest = Guest::boot(
         &boxes,
         &Machine {
+            cpus: 1,
             files: vec![tests.into()],
             ..Machine::new("6.1")
         },
