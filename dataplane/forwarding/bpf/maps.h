@@ -277,6 +277,8 @@ struct options {
 /* What is added to the numbers of a segment, and the window scale that it has and gets (offsets.h). */
 struct offsets {
 	u32 sequence, ack, timestamp, echo, scale_from, scale_to;
+	/* The bits of the timestamp echo that are kept: all, or none (cookie_replay.h). */
+	u32 echo_mask;
 };
 
 struct path_mtu {

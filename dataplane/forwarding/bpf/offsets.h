@@ -106,6 +106,7 @@ GLOBAL int load_offsets(u32 slot, u32 direction)
 	o->ack = o->sequence - sequence - other_sequence;
 	o->timestamp = direction == FROM_CLIENT ? timestamp : other_timestamp;
 	o->echo = o->timestamp - timestamp - other_timestamp;
+	o->echo_mask = ~0U;
 	return 0;
 }
 

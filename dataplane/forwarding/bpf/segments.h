@@ -9,6 +9,11 @@ enum { TCP_ECN_FLAGS = 0x1c0 };
 enum { OPTION_END, OPTION_NOP, OPTION_MSS, OPTION_WINDOW_SCALE, OPTION_SACK_PERMITTED, OPTION_SACK, OPTION_TIMESTAMPS = 8 };
 enum { OPTION_MPTCP = 30, OPTION_FAST_OPEN = 34 };
 
+INLINE void add_to(void *field, u32 offset)
+{
+	*(u32 *)field = swap32(swap32(*(u32 *)field) + offset);
+}
+
 INLINE u64 sum_words(const u32 *words, const int count)
 {
 	u64 sum = 0;

@@ -1,11 +1,6 @@
 /* Translates the TCP headers of a flow with offsets, whether it began with a SYN cookie or in the proxy. */
 #pragma once
-#include "segments.h"
-
-INLINE void add_to(void *field, u32 offset)
-{
-	*(u32 *)field = swap32(swap32(*(u32 *)field) + offset);
-}
+#include "cookie_replay.h"
 
 /* Adds `scratch.offsets` to the option at `scratch.low`. Returns whether to go on. */
 GLOBAL int shift_option(void)
@@ -16,6 +11,7 @@ GLOBAL int shift_option(void)
 	if (option[0] == OPTION_TIMESTAMPS && length == 10) {
 		add_to(&option[2], s->offsets.timestamp);
 		add_to(&option[6], s->offsets.echo);
+		*(u32 *)&option[6] &= s->offsets.echo_mask;
 	} else if (option[0] == OPTION_SACK) {
 #pragma unroll
 		for (u32 edge = 2; edge < 34 && edge + 4 <= length; edge += 4)
@@ -66,40 +62,6 @@ GLOBAL int hide_ecn(struct __sk_buff *skb)
 	return store_bytes(skb, ETH_HLEN, s->buffer.bytes, 2, 0) ? MALFORMED : 0;
 }
 
-/* Longer than an endpoint accepts its SYN cookie; Linux does for up to two minutes. */
-#define COOKIE_LIFETIME_NS 150000000000ULL
-/* Linux accepts a cookie that is off by up to 3, and the proxy's figure may be off by its SYN and a FIN. */
-enum { COOKIE_MARGIN = 8, COOKIE_SHIFT = 2 * COOKIE_MARGIN };
-
-/* Keeps the client's translated header in `scratch.buffer` from completing the proxy's handshake a second time.
- *
- * If the endpoint answered the proxy with a SYN cookie and has lost the connection since, it takes any segment whose acknowledgement and
- * sequence number differ as in that handshake for a new connection. Such a segment acknowledges a little less instead, or, if it has
- * nothing to deliver, is numbered a little higher. An open connection accepts both. Returns whether to drop the packet. */
-GLOBAL int prevent_cookie_replay(struct __sk_buff *skb, u32 slot)
-{
-	SCRATCH(PACKET, 1);
-	const struct packet *p = &s->packet;
-	const struct flow *f = element(&flows, slot);
-	if (!f)
-		return 1;
-	u32 *words = s->buffer.words, segment = skb->gso_size;
-	u32 distance = swap32(words[2]) - swap32(words[1]) - handshake_difference(&f->mapping) + COOKIE_MARGIN;
-	/* Each segment of a GSO packet has a number of its own. */
-	if (segment && distance < p->payload + COOKIE_SHIFT)
-		distance %= segment;
-	if (distance > COOKIE_SHIFT || p->tcp_flags & TCP_RST || now_ns() - f->created > COOKIE_LIFETIME_NS)
-		return 0;
-	/* The shift would move the match to another of them. */
-	if (segment && segment <= 2 * COOKIE_SHIFT)
-		return 1;
-	u32 is_empty = !p->payload && p->tcp_flags == TCP_ACK && p->kind == PLAIN;
-	opaque(is_empty);
-	add_to(&words[1], is_empty * COOKIE_SHIFT);
-	add_to(&words[2], (is_empty - 1) * COOKIE_SHIFT);
-	return 0;
-}
-
 /* Translates between the numbers and window scales that the client knows and those of the endpoint. Returns 0 on success. */
 GLOBAL int apply_offsets(struct __sk_buff *skb, u32 slot, u32 direction)
 {
@@ -124,6 +86,8 @@ GLOBAL int apply_offsets(struct __sk_buff *skb, u32 slot, u32 direction)
 	volatile u64 before = sum_tcp_header();
 	if (hides_ecn)
 		s->buffer.shorts[6] &= ~swap16(TCP_ECN_FLAGS);
+	if (is_handed_over(m) && direction == FROM_ENDPOINT)
+		hide_stale_echo(slot);
 	shift_header();
 	if (is_handed_over(m) && direction == FROM_CLIENT && prevent_cookie_replay(skb, slot))
 		return 1;

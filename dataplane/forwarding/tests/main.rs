@@ -6,6 +6,7 @@ mod admission;
 mod bans;
 mod bed;
 mod cluster_limits;
+mod cookie_replay;
 mod cookies;
 mod dirty_slots;
 mod fast_path;

@@ -147,14 +147,14 @@ type Messages = BTreeMap<String, Vec<u8>>;
 
 /// The releases, each at its own cluster level.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
-enum Release {
+pub(crate) enum Release {
     Level7,
     Level8,
     Level9,
 }
 
 impl Release {
-    fn golden(self, case: &str) -> Messages {
+    pub(crate) fn golden(self, case: &str) -> Messages {
         let version = match self {
             Release::Level7 => "0.2.0",
             Release::Level8 => "0.3.0",
@@ -419,7 +419,7 @@ fn flow_table(slot: &[u8]) -> OwnedFd {
 }
 
 /// Gives node 2 a response from node 1; returns the request that it answers.
-fn receive(node: &Node, response: &[u8]) -> Vec<u8> {
+pub(crate) fn receive(node: &Node, response: &[u8]) -> Vec<u8> {
     let next = || node.forwarder.pull(NodeId(1)).expect("a loaded program");
     let request = released_request(node);
     // On a busy machine, the node repeats its request to learn the peer's clock.

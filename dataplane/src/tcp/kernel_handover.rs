@@ -11,7 +11,7 @@
 //! - A SYN gets a challenge ACK, and counts as `syn_on_open_connection`.
 //! - A SYN-ACK, or an IPv4 fragment that would overwrite the TCP flags, is dropped.
 //! - For 150 s, a segment that would be a valid ACK for the endpoint's SYN cookie has one number shifted by 16, which an open connection
-//!   tolerates.
+//!   tolerates. The replies to it echo no timestamp (`dataplane/forwarding/bpf/cookie_replay.h`).
 
 mod finish;
 
