@@ -26,7 +26,7 @@ static HEARTBEATS: Subject = Subject {
     title: "failover heartbeats",
     wanted: "delivered between all live nodes",
     why: "without them failover takes seconds, and a drain cannot move addresses",
-    set: "allow UDP port 7446 (failover.port) on the pool's interface, to 255.255.255.255 and ff02::1",
+    set: "allow UDP port 7446 (failover.port) on the address pool's interface, to 255.255.255.255 and ff02::1",
 };
 
 pub(super) static SUBJECTS: [&Subject; 2] = [&CAPABILITIES, &HEARTBEATS];

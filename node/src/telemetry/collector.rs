@@ -45,7 +45,7 @@ guideway_metrics::declare! {
     NODE_LIVE: Gauge("guideway_cluster_node_live", Count, ["node"]) =
         "1 if the cluster considers the member live, otherwise 0";
     ADDRESS_OWNERS: Gauge("guideway_cluster_address_owners", Count, ["address", "pool"]) =
-        "Nodes that announce a floating address of a Layer2, BGP or Hook pool";
+        "Nodes that announce a floating address of a Layer2, BGP or Hook address pool";
     ADDRESS_HOOK_FAILURES: Gauge("guideway_cluster_address_hook_failures", Count, ["address", "pool"]) =
         "Consecutive failed hook calls of a floating address's owner";
     ROUTE_ENDPOINTS: Gauge("guideway_cluster_route_endpoints", Count, ["route", "protocol"]) =

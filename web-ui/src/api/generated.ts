@@ -3362,14 +3362,14 @@ export interface components {
              */
             purpose: components["schemas"]["dev.guideway.v1alpha1.PoolPurpose"];
             /**
-             * @description Whether Gateways and Services that name neither an address nor a pool get an address from this one.
+             * @description Whether Gateways and Services that name neither an address nor an address pool get an address from this one.
              * @default true
              */
             autoAssign: boolean;
             /**
              * Format: int32
-             * @description Among pools with `autoAssign`, the lowest priority with a free address gives it. Pools without one come last, and equal
-             *     ones go by name.
+             * @description The order in which address pools with `autoAssign` are used: the lowest priority first, and equal ones by name. Those
+             *     without a priority come last, and those without a free address are skipped.
              */
             priority?: number;
             /** @description The namespaces that may take addresses; default all. An object keeps an address that it already has. */
@@ -3383,7 +3383,7 @@ export interface components {
             interface?: string;
             /**
              * Format: ip
-             * @description An address of this pool on which the nodes also serve the API and the dashboard, at the port of their `api.listen`.
+             * @description One of `addresses`, on which the nodes also serve the API and the dashboard, at the port of their `api.listen`.
              */
             apiAddress?: string;
             /** @description A certificate of your own for the API and the dashboard. Clients that ask for another name get the cluster's. */

@@ -65,11 +65,11 @@ pub struct IpAddressPoolSpec {
     /// What the addresses are for.
     #[serde(default)]
     pub purpose: PoolPurpose,
-    /// Whether Gateways and Services that name neither an address nor a pool get an address from this one.
+    /// Whether Gateways and Services that name neither an address nor an address pool get an address from this one.
     #[serde(default = "enabled")]
     pub auto_assign: bool,
-    /// Among pools with `autoAssign`, the lowest priority with a free address gives it. Pools without one come last, and equal
-    /// ones go by name.
+    /// The order in which address pools with `autoAssign` are used: the lowest priority first, and equal ones by name. Those
+    /// without a priority come last, and those without a free address are skipped.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<u32>,
     /// The namespaces that may take addresses; default all. An object keeps an address that it already has.
@@ -83,7 +83,7 @@ pub struct IpAddressPoolSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 15))]
     pub interface: Option<String>,
-    /// An address of this pool on which the nodes also serve the API and the dashboard, at the port of their `api.listen`.
+    /// One of `addresses`, on which the nodes also serve the API and the dashboard, at the port of their `api.listen`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>", ip)]
     pub api_address: Option<IpAddr>,
