@@ -2,6 +2,8 @@
 //!
 //! Each step first moves the listeners' addresses to the node that it affects. The other nodes keep their proxied connections,
 //! whose packets then take the second chance through that node.
+//!
+//! Where the kernel rejects the previous release's BPF program, the cluster only proxies until it is finalized, as those of users do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -10,7 +12,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use rustix::process::Signal;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{check_equal_states, check_writes, write};
 use crate::chaos::oracle::agreement;
@@ -35,12 +37,17 @@ const FORWARDED: usize = 12;
 /// The last bytes of the clients with affinity.
 const AFFINITY_CLIENTS: [u8; 4] = [60, 61, 62, 63];
 
+/// The verifier's message for the program of 0.2.0, which has a call chain of nine frames.
+const TOO_DEEP: &str = "the call stack of 8 frames is too deep";
+
 const RECORDS: &str = "guideway_forwarding_records_total";
 const CLUSTER_LEVEL: &str = "guideway_consensus_cluster_level";
 
 /// Three nodes and their clients. Every method panics if a connection or an acknowledged write is lost, or a client with affinity moves.
 #[derive(Debug)]
 pub struct MixedCluster {
+    /// Whether every node has a BPF program. Without one, it neither forwards nor gives second chances.
+    has_programs: bool,
     forwarded: Load,
     /// By the node that has their sockets.
     proxied: BTreeMap<u8, Load>,
@@ -61,7 +68,7 @@ pub struct MixedCluster {
 impl MixedCluster {
     /// Starts the nodes with [`binary::guideway`], and opens connections through each.
     pub fn start() -> MixedCluster {
-        let site = start_site();
+        let (site, has_programs) = start_site();
         let routes = |mode| ["TCP", "UDP"].map(|protocol| Route::new(&site, protocol, mode));
         let forwarded_routes: Vec<Route> = Mode::FORWARDED.into_iter().flat_map(routes).collect();
         let [proxied_tcp, proxied_udp] = routes(Mode::Proxy);
@@ -73,11 +80,8 @@ impl MixedCluster {
         for client in AFFINITY_CLIENTS {
             (site.lab).must(OUTSIDE, &format!("ip addr add {}/32 dev eth0", site.lab.v4(client)));
         }
-        let all = || (forwarded_routes.iter().chain(&affinity_routes)).chain([&proxied_tcp, &proxied_udp]);
-        all().for_each(|route| route.apply(&site));
-        site.wait_for_members();
-        all().for_each(|route| route.serve(&site));
         let mut cluster = MixedCluster {
+            has_programs,
             forwarded: Load::new(TIMEOUT),
             proxied: BTreeMap::new(),
             forwarded_routes,
@@ -91,8 +95,14 @@ impl MixedCluster {
             proxied_count: 0,
             site,
         };
+        cluster.serve_routes();
         NODES.into_iter().for_each(|node| cluster.open_through(node));
         cluster
+    }
+
+    /// Whether the routes in modes NAT and DirectReturn are in use yet.
+    pub fn forwards(&self) -> bool {
+        self.has_programs
     }
 
     /// Replaces a node's binary in place, under writes. No address may move.
@@ -145,7 +155,7 @@ impl MixedCluster {
 
         self.site.lab.power_on_with(node, &binary);
         self.pids.insert(node, self.site.lab.process(node).pid());
-        self.site.wait_for_members();
+        self.wait_for_members();
         // The node has all flows from its peers' snapshots, and now has to forward them.
         self.open_through(node);
         assert_eq!(self.binary(node), binary);
@@ -167,6 +177,10 @@ impl MixedCluster {
         assert!(output.starts_with(&expected), "{output}");
         self.site.wait_sample(&NODES, CLUSTER_LEVEL, &[], 3.0 * to);
         self.assert_progress("after finalizing");
+        if !self.has_programs {
+            self.has_programs = true;
+            self.serve_routes();
+        }
         NODES.into_iter().for_each(|node| self.open_through(node));
         output
     }
@@ -199,9 +213,54 @@ impl MixedCluster {
         std::fs::read_link(format!("/proc/{}/exe", self.pids[&node])).expect("a running node")
     }
 
-    /// Moves the addresses to a node and opens connections. Both peers must accept its replication records; otherwise the stream's
-    /// repairs would hide an incompatible record.
+    fn can_serve(&self, route: &Route) -> bool {
+        self.has_programs || route.mode == Mode::Proxy
+    }
+
+    fn serve_routes(&self) {
+        let all =
+            (self.forwarded_routes.iter().chain(&self.affinity_routes)).chain([&self.proxied_tcp, &self.proxied_udp]);
+        let routes: Vec<&Route> = all.filter(|route| self.can_serve(route)).collect();
+        routes.iter().for_each(|route| route.apply(&self.site));
+        self.wait_for_members();
+        routes.iter().for_each(|route| route.serve(&self.site));
+    }
+
+    /// A node without a program takes no NAT source address.
+    fn wait_for_members(&self) {
+        if self.has_programs {
+            return self.site.wait_for_members();
+        }
+        for address in self.site.addresses {
+            self.site.lab.settled(address);
+        }
+    }
+
+    /// Moves the addresses to a node and opens connections.
     fn open_through(&mut self, node: u8) {
+        if self.has_programs {
+            self.forward_through(node);
+        } else {
+            // Without a second chance, the move would reset them.
+            let loads = others(node).into_iter().filter_map(|other| self.proxied.remove(&other));
+            loads.for_each(Load::finish);
+            self.site.gather_on(node);
+        }
+        self.proxied.entry(node).or_insert_with(|| {
+            let mut load = Load::new(TIMEOUT);
+            load.add(std::slice::from_ref(&self.proxied_tcp), PROXIED);
+            self.proxied_count += PROXIED;
+            load
+        });
+        let rejected = (self.site).sample(&NODES, "guideway_vip_heartbeats_total", &[("result", "rejected")]);
+        assert_eq!(rejected, 0.0, "heartbeats were rejected");
+        self.assert_affinity(node);
+        self.assert_progress(&format!("through node {node}"));
+    }
+
+    /// Moves the addresses to a node and opens forwarded connections. Both peers must accept its replication records; otherwise the
+    /// stream's repairs would hide an incompatible record.
+    fn forward_through(&mut self, node: u8) {
         let site = &self.site;
         site.wait_sample(&NODES, "guideway_forwarding_peers_synchronized", &[], 6.0);
         site.gather_on(node);
@@ -215,20 +274,11 @@ impl MixedCluster {
         for (peer, before) in peers.into_iter().zip(before) {
             site.wait_sample(&[peer], RECORDS, &accepted, before + FORWARDED as f64);
         }
-        self.proxied.entry(node).or_insert_with(|| {
-            let mut load = Load::new(TIMEOUT);
-            load.add(std::slice::from_ref(&self.proxied_tcp), PROXIED);
-            self.proxied_count += PROXIED;
-            load
-        });
-        let rejected = site.sample(&NODES, "guideway_vip_heartbeats_total", &[("result", "rejected")]);
-        assert_eq!(rejected, 0.0, "heartbeats were rejected");
-        self.assert_affinity(node);
-        self.assert_progress(&format!("through node {node}"));
     }
 
     fn assert_affinity(&mut self, node: u8) {
-        for route in &self.affinity_routes {
+        let served = Vec::from_iter(self.affinity_routes.iter().filter(|route| self.can_serve(route)));
+        for route in served {
             // Round robin would repeat its choices if the clients always came in one order.
             for client in AFFINITY_CLIENTS
                 .into_iter()
@@ -287,26 +337,35 @@ impl MixedCluster {
     }
 }
 
-/// With the default host profile, if the previous release supports it.
-fn start_site() -> Site {
+/// With the default host profile, if the previous release supports it. Also returns whether the kernel accepts that release's program.
+fn start_site() -> (Site, bool) {
     let version = program::must(program::command(&binary::guideway().to_string_lossy()).arg("--version"));
     let mut layout = Site::layout();
     if !version.split_whitespace().any(|word| word == "0.2.0") {
         let site = Site::start_with(Topology::Layer2, &Setup::Plain, &layout);
         // Unless the pool names its interface, 0.3.0 and 0.4.0 look for two neighbouring addresses on that of the default route. A node
         // that stands in for a lost one for some seconds then takes itself for isolated, and gives up its addresses.
-        let addresses: Vec<String> = site.sources().map(|address| address.to_string()).collect();
-        let fields = json!({"purpose": "Source", "interface": "eth0"});
-        (site.lab.api(1)).apply(&manifest::address_pool("sources", &addresses, fields));
-        return site;
+        apply_sources(&site, json!({"purpose": "Source", "interface": "eth0"}));
+        return (site, true);
     }
     // 0.2.0 works neither beside a VPN's marks nor beside a TCX program.
     layout.profile = Profile::of([]);
-    let site = Site::start_with(Topology::Layer2, &Setup::Plain, &layout);
+    let site = Site::start_without_sources(Topology::Layer2, &Setup::Plain, &layout);
     // br_netfilter drops the replication records of 0.2.0, whose pending checksum points behind the datagram.
     let disable = "f=/proc/sys/net/bridge/bridge-nf-call-iptables; [ ! -w $f ] || echo 0 >$f";
     site.lab.boxes().on_switch(disable);
-    site
+    apply_sources(&site, json!({"purpose": "Source"}));
+    let is_loaded = wait::until("the verifier accepts or rejects the program", || {
+        let is_loaded = site.sources().all(|address| !site.lab.holders(address).is_empty());
+        let is_decided = is_loaded || site.lab.output().contains(TOO_DEEP);
+        (is_decided.then_some(is_loaded)).ok_or("a source address has no owner".to_owned())
+    });
+    (site, is_loaded)
+}
+
+fn apply_sources(site: &Site, fields: Value) {
+    let addresses: Vec<String> = site.sources().map(|address| address.to_string()).collect();
+    (site.lab.api(1)).apply(&manifest::address_pool("sources", &addresses, fields));
 }
 
 fn wait_for_exit(pid: u32) {
