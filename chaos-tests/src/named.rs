@@ -92,7 +92,8 @@ impl Named {
         write_zone(folder.path(), label, 1, "");
         // A copy avoids the distribution's path-based confinement of /usr/sbin/named.
         let copy = folder.path().join("named");
-        std::fs::copy(program::find("named"), &copy).expect("named can be copied");
+        // Not `fs::copy`: the child of another thread could inherit the open file, and `exec` would fail with ETXTBSY.
+        program::must(program::command("cp").arg(program::find("named")).arg(&copy));
         unprivileged::own(folder.path());
         let mut arguments = unprivileged::arguments();
         arguments.push(copy.display().to_string());
