@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -22,7 +22,10 @@ pub struct Addresses {
     claim: Option<UdpSocket>,
 }
 
-/// Arbitrary, because only locks use .254.
+/// The address in each block that only its lock and its probes bind.
+const RESERVED_HOST: u8 = 254;
+
+/// Arbitrary, because no test uses the lock's address.
 const CLAIM_PORT: u16 = 19_999;
 
 /// The ports allocated on loopback. They are below the ephemeral range, so a socket that binds port 0 cannot get one that is
@@ -42,7 +45,7 @@ impl Addresses {
             if second < 64 {
                 continue;
             }
-            let claim = SocketAddr::from((Ipv4Addr::new(127, second, third, 254), CLAIM_PORT));
+            let claim = SocketAddr::from((Ipv4Addr::new(127, second, third, RESERVED_HOST), CLAIM_PORT));
             if let Ok(claim) = UdpSocket::bind(claim) {
                 return Addresses {
                     network: [127, second, third],
@@ -88,8 +91,9 @@ impl Addresses {
         self.host(200 + number)
     }
 
-    /// Allocates a port that is free for TCP and UDP on all `addresses`. Never returns the same port twice.
-    pub fn free_port(&self, addresses: &[IpAddr]) -> u16 {
+    /// Allocates a port that is free for TCP and UDP on the addresses of nodes, endpoints and clients. Never returns the same
+    /// port twice.
+    pub fn free_port(&self) -> u16 {
         let mut allocated = self.allocated.lock().unwrap_or_else(PoisonError::into_inner);
         if self.claim.is_none() {
             let port = allocated.last().map_or(FIRST_PRIVATE_PORT, |last| last + 1);
@@ -100,20 +104,58 @@ impl Addresses {
         for _ in 0..100 {
             let offset = u16::try_from(random.below(LOOPBACK_PORTS.len())).expect("it is within the range");
             let port = LOOPBACK_PORTS.start + offset;
-            let is_free = |address: &IpAddr| {
-                TcpListener::bind((*address, port)).is_ok() && UdpSocket::bind((*address, port)).is_ok()
-            };
-            if !allocated.contains(&port) && addresses.iter().all(is_free) {
+            if !allocated.contains(&port) && self.is_free(port) {
                 allocated.insert(port);
                 return port;
             }
         }
-        panic!("no port is free on all of {addresses:?}");
+        panic!("no port is free on {}/24", self.host(0));
+    }
+
+    /// Whether the host's wildcard sockets leave this port free on the block.
+    ///
+    /// The probe binds an address that no test uses. If another thread starts a process meanwhile, the child holds a copy of the
+    /// probing socket until its `exec`, so the port can still be in use on that address when this returns.
+    pub fn is_free(&self, port: u16) -> bool {
+        let probe = (self.host(RESERVED_HOST), port);
+        TcpListener::bind(probe).is_ok() && UdpSocket::bind(probe).is_ok()
     }
 
     /// The address that ends in this byte.
     pub fn host(&self, last: u8) -> Ipv4Addr {
         let [a, b, c] = self.network;
         Ipv4Addr::new(a, b, c, last)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn a_port_can_be_bound_at_once_while_other_threads_start_processes() {
+        let addresses = Addresses::claim();
+        let start_processes = || (0..100).for_each(|_| assert!(Command::new("true").status().unwrap().success()));
+        std::thread::scope(|scope| {
+            scope.spawn(start_processes);
+            scope.spawn(start_processes);
+            for _ in 0..4000 {
+                let address = (addresses.base(), addresses.free_port());
+                TcpListener::bind(address).unwrap();
+                UdpSocket::bind(address).unwrap();
+            }
+        });
+    }
+
+    #[test]
+    fn a_port_of_a_wildcard_socket_is_not_free() {
+        let addresses = Addresses::claim();
+        let tcp = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
+        let udp = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
+        for taken in [tcp.local_addr(), udp.local_addr()] {
+            assert!(!addresses.is_free(taken.unwrap().port()));
+        }
     }
 }

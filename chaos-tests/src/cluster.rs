@@ -215,8 +215,7 @@ impl Cluster {
 
     /// A port that is free on every node.
     pub fn free_port(&self) -> u16 {
-        let all: Vec<IpAddr> = self.nodes.iter().map(|node| node.address).collect();
-        self.addresses.free_port(&all)
+        self.addresses.free_port()
     }
 
     /// A listener's address on a member.

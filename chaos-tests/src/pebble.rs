@@ -1,6 +1,6 @@
 //! A real ACME server: Pebble, with BIND as its only name server.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -37,14 +37,14 @@ pub struct Pebble {
 }
 
 impl Pebble {
-    /// Starts Pebble on the first endpoint address. `nodes` are the addresses on which the validation ports must be free.
-    pub fn start(addresses: &Addresses, nodes: &[IpAddr]) -> Pebble {
+    /// Starts Pebble on the first endpoint address.
+    pub fn start(addresses: &Addresses) -> Pebble {
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/pebble.sh");
         let binary = program::must(&mut Command::new(script)).trim().to_owned();
         let (ip, folder) = (addresses.endpoint(0), tempfile::tempdir().expect("a directory"));
         let named = Named::accepting_updates();
-        let [listen, management] = [(); 2].map(|()| SocketAddr::from((ip, addresses.free_port(&[ip.into()]))));
-        let [tls_port, http_port] = [(); 2].map(|()| addresses.free_port(nodes));
+        let [listen, management] = [(); 2].map(|()| SocketAddr::from((ip, addresses.free_port())));
+        let [tls_port, http_port] = [(); 2].map(|()| addresses.free_port());
         let https = https_certificate(&folder, ip);
         let configuration = json!({"pebble": {
             "listenAddress": listen, "managementListenAddress": management,

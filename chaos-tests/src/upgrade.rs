@@ -33,7 +33,7 @@ impl Workload {
     /// Creates the routes, and opens the flows through the first node.
     pub fn start(addresses: &Addresses, nodes: &[Member]) -> Workload {
         let all: Vec<IpAddr> = nodes.iter().map(|node| node.address().into()).collect();
-        let (port, from) = (addresses.free_port(&all), addresses.client(0).into());
+        let (port, from) = (addresses.free_port(), addresses.client(0).into());
         let echo = |number| LabelledEndpoint::start(&format!("e{number}"), addresses.endpoint(number));
         let mut workload = Workload {
             streams: (0..2)

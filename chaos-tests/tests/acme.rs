@@ -20,9 +20,8 @@ use serde_json::{Value, json};
 
 /// Starts Pebble, and stores the key of its external account.
 fn pebble_for(cluster: &Cluster) -> Pebble {
-    let nodes: Vec<IpAddr> = (0..cluster.size()).map(|index| cluster.node(index).address).collect();
     cluster.api(0).apply(&Pebble::binding_secret());
-    Pebble::start(cluster.addresses(), &nodes)
+    Pebble::start(cluster.addresses())
 }
 
 /// An ACMECertificate with the Secret `NAME-tls`.

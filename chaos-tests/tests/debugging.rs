@@ -26,7 +26,7 @@ fn debugging_guide_commands_work() {
     let endpoint = Endpoint::start("plain", host(0));
     let datagrams = DatagramEndpoint::start(host(1), false);
     let certificate = Certificate::make(cluster.directory(), NAME);
-    let server_port = cluster.addresses().free_port(&[host(2).into()]);
+    let server_port = cluster.addresses().free_port();
     let server = TlsServer::start(host(2), server_port, &certificate);
     configure(
         &cluster,

@@ -29,7 +29,7 @@ use case::{Cases, HEALTHY, NAME, SHORT_CONNECT_TIMEOUT, assert_diagnosed, config
 use clients::{Client, Round};
 
 fn closed(cluster: &Cluster, host: Ipv4Addr) -> SocketAddr {
-    (host, cluster.addresses().free_port(&[host.into()])).into()
+    (host, cluster.addresses().free_port()).into()
 }
 
 #[test]
@@ -321,7 +321,7 @@ fn healthy_traffic_raises_no_condition() {
     let certificate = Certificate::make(cluster.directory(), NAME);
     let plain = Endpoint::start("plain", host(0));
     let datagrams = DatagramEndpoint::start(host(1), false);
-    let port = cluster.addresses().free_port(&[host(2).into()]);
+    let port = cluster.addresses().free_port();
     let tls = TlsServer::start(host(2), port, &certificate);
     let mut setup = Cases::of(&cluster);
     setup.add("plain", "TCP", plain.address(), (clients::ask, ""));

@@ -264,7 +264,7 @@ fn a_service_listens_on_the_given_address() {
     let cli = CommandLine::new(&node.data_dir().join("admin.kubeconfig"));
     let endpoint = Endpoint::start("red", addresses.endpoint(0));
     let ip = addresses.endpoint(1);
-    let port = addresses.free_port(&[ip.into()]);
+    let port = addresses.free_port();
 
     let printed = cli.must(&format!(
         "expose db --address {ip} --port {port} --to {}",

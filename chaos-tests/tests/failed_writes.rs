@@ -29,7 +29,7 @@ impl Site {
         member.enrol(None);
         member.start();
         let endpoint = Endpoint::start("steady", addresses.endpoint(0));
-        let port = addresses.free_port(&[addresses.base().into()]);
+        let port = addresses.free_port();
         member.api().apply_all(&[
             manifest::gateway("site", &[("main", port)]),
             manifest::backend("site", &[endpoint.address()]),

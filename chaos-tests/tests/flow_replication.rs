@@ -101,7 +101,7 @@ fn redispatched_flows_keep_their_endpoint_through_other_nodes() {
     let fixture = Fixture::start();
     let (cluster, api) = (&fixture.cluster, fixture.cluster.api(2));
     let ip = cluster.addresses().endpoint(2);
-    let closed = SocketAddr::from((ip, cluster.addresses().free_port(&[ip.into()])));
+    let closed = SocketAddr::from((ip, cluster.addresses().free_port()));
     api.apply(&manifest::backend("app", &[fixture.endpoints[0].address(), closed]));
     wait_settled(cluster, &[0, 1, 2]);
     let before = fixture.labels(0);

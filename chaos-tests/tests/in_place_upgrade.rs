@@ -87,7 +87,7 @@ impl Fixture {
     /// Routes a TCP listener to these endpoints.
     fn expose(&self, endpoints: &[SocketAddr], policies: &[serde_json::Value]) -> SocketAddr {
         let address = IpAddr::from(self.addresses.base());
-        let listener = SocketAddr::new(address, self.addresses.free_port(&[address]));
+        let listener = SocketAddr::new(address, self.addresses.free_port());
         let objects = [
             manifest::gateway("edge", &[("tcp", listener.port())]),
             manifest::backend("app", endpoints),

@@ -32,7 +32,7 @@ impl Fixture {
         let endpoint = TcpListener::bind((addresses.endpoint(0), 0)).expect("a free port");
         endpoint.set_nonblocking(true).expect("O_NONBLOCK");
         let address = IpAddr::from(addresses.base());
-        let [terminate, passthrough] = [(); 2].map(|()| SocketAddr::new(address, addresses.free_port(&[address])));
+        let [terminate, passthrough] = [(); 2].map(|()| SocketAddr::new(address, addresses.free_port()));
         let listeners = json!([
             manifest::terminating_listener("terminate", terminate.port(), "app"),
             {"name": "passthrough", "protocol": "TLS", "port": passthrough.port(), "tls": {"mode": "Passthrough"}},

@@ -27,7 +27,7 @@ fn a_certificate_with_the_wrong_key_is_ignored() {
     let commands = "openssl req -x509 -nodes -newkey ed25519 -subj /CN=$N -addext subjectAltName=DNS:$N -keyout $N.key -out $N.crt";
     let [old, new] = ["old", "new"].map(|name| Certificate::by_commands(folder.path(), name, commands));
     let endpoint = Endpoint::start("app", addresses.endpoint(0));
-    let port = addresses.free_port(&[node.address().into(), restored.address().into()]);
+    let port = addresses.free_port();
     node.api().apply_together(&[
         old.secret("site"),
         manifest::gateway_with("edge", json!([manifest::terminating_listener("tls", port, "site")])),

@@ -2,7 +2,7 @@
 //! open sessions.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use guideway_chaos_tests::member::{Member, guideway};
@@ -255,16 +255,11 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Client addresses and ports that are free now; the block's client addresses belong to this test alone.
+/// Client addresses and ports; the block's client addresses belong to this test alone.
 fn tuples(cluster: &Cluster) -> Vec<SocketAddr> {
-    let sockets: Vec<TcpListener> = (0..TUPLES)
-        .map(|number| {
-            let client = cluster.addresses().client(u8::try_from(number % 4).expect("below 4"));
-            TcpListener::bind((client, 0)).expect("a loopback address has free ports")
-        })
-        .collect();
-    let addresses = sockets
-        .iter()
-        .map(|socket| socket.local_addr().expect("a bound socket has an address"));
-    addresses.collect()
+    let addresses = cluster.addresses();
+    let clients = (0..4).cycle().take(TUPLES);
+    clients
+        .map(|number| (addresses.client(number), addresses.free_port()).into())
+        .collect()
 }

@@ -37,7 +37,7 @@ impl Prometheus {
         std::fs::write(folder.join("prometheus.yml"), config).expect("written");
         std::fs::write(folder.join("guideway-rules.yml"), repository::read(Path::new(RULES))).expect("written");
         let host = cluster.addresses().endpoint(2);
-        let address = SocketAddr::new(host.into(), cluster.addresses().free_port(&[host.into()]));
+        let address = SocketAddr::new(host.into(), cluster.addresses().free_port());
         let arguments = [
             format!("--config.file={}/prometheus.yml", folder.display()),
             format!("--storage.tsdb.path={}/data", folder.display()),
@@ -117,7 +117,7 @@ fn dashboard_queries() -> Vec<String> {
 pub(crate) fn every_dashboard_query_has_data(cluster: &Cluster) {
     let endpoint = Endpoint::start("live", cluster.addresses().endpoint(0));
     let host = cluster.addresses().endpoint(1);
-    let dead = SocketAddr::new(host.into(), cluster.addresses().free_port(&[host.into()]));
+    let dead = SocketAddr::new(host.into(), cluster.addresses().free_port());
     let certificate = Certificate::make(cluster.directory(), "shop.example.com");
     let ports = [cluster.free_port(), cluster.free_port()];
     let listeners = json!([

@@ -16,7 +16,7 @@ use serde_json::json;
 fn name_servers_are_queried_in_order() {
     let (addresses, folder) = (Addresses::claim(), tempfile::tempdir().expect("a directory"));
     let hosts = [addresses.endpoint(0), addresses.endpoint(1)];
-    let port = addresses.free_port(&[hosts[0].into(), hosts[1].into(), addresses.base().into()]);
+    let port = addresses.free_port();
     let [(internal, _a), (public, _b)] = [("internal", hosts[0]), ("public", hosts[1])].map(|(view, host)| {
         let server = Named::start(view);
         server.set_records("db", &[host]);

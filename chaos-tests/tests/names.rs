@@ -4,7 +4,7 @@
 //! See docs/concepts/health.md. Needs BIND: named and dig, as Debian packages them.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 
 use guideway_chaos_tests::named::Named;
 use guideway_chaos_tests::workload::traffic::{self, Answer, Session};
@@ -23,8 +23,7 @@ fn dns_endpoints_agree_on_every_node() {
     // The effective minimum is three times the TTL of one second.
     let mut cluster = Cluster::start_with(&[&servers, "dns.keep=\"1s\""]);
     let places: Vec<Ipv4Addr> = (0..3).map(|number| cluster.addresses().endpoint(number)).collect();
-    let all: Vec<IpAddr> = places.iter().copied().map(IpAddr::from).collect();
-    let port = cluster.addresses().free_port(&all);
+    let port = cluster.addresses().free_port();
     let endpoints = places.iter().zip(["e0", "e1", "e2"]);
     let _endpoints: Vec<Endpoint> = endpoints
         .map(|(place, label)| Endpoint::start_at(label, SocketAddr::from((*place, port))))

@@ -50,7 +50,7 @@ impl Site {
     /// An unused port on one of the test's addresses.
     fn unused(&self, number: u8) -> SocketAddr {
         let ip = self.addresses.endpoint(number).into();
-        SocketAddr::new(ip, self.addresses.free_port(&[ip, self.addresses.base().into()]))
+        SocketAddr::new(ip, self.addresses.free_port())
     }
 }
 

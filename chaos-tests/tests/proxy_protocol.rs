@@ -28,7 +28,7 @@ struct Route {
 pub(crate) fn client_address_survives_two_proxies(cluster: &Cluster) {
     let place = |number| {
         let address = cluster.addresses().endpoint(number);
-        let port = cluster.addresses().free_port(&[address.into()]);
+        let port = cluster.addresses().free_port();
         SocketAddr::from((address, port))
     };
     let [to_nginx, to_haproxy] = ["to-nginx", "to-haproxy"].map(|name| Route {
@@ -51,7 +51,7 @@ pub(crate) fn client_address_survives_two_proxies(cluster: &Cluster) {
         let mut frontends = Vec::new();
         for (number, version) in VERSIONS.iter().enumerate() {
             for line in [&to_nginx, &to_haproxy] {
-                let frontend = SocketAddr::from((source, cluster.addresses().free_port(&[source.into()])));
+                let frontend = SocketAddr::from((source, cluster.addresses().free_port()));
                 let listener = cluster.listener(index, line.port);
                 sections += &format!(
                     "listen {}-{number}\n  mode tcp\n  bind {frontend}\n  server node {listener} {version} source {source}\n",

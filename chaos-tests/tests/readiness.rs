@@ -98,8 +98,7 @@ fn expose_while_down(cluster: &mut Cluster) -> Endpoint {
 /// The first port of a free range below those of `free_port`. The addresses are this test's own, so only the nodes and the
 /// host's wildcard listeners hold ports on them.
 fn free_range(cluster: &Cluster) -> u16 {
-    let is_free =
-        |first: &u16| (*first..first + PORTS).all(|port| TcpListener::bind(cluster.listener(0, port)).is_ok());
+    let is_free = |first: &u16| (*first..first + PORTS).all(|port| cluster.addresses().is_free(port));
     (10_000..20_000)
         .step_by(PORTS.into())
         .find(is_free)

@@ -17,10 +17,7 @@ fn quick_start_commands_work() {
     let (_demo, ready) = start_demo(&addresses, directory.path());
     let kubectl = Kubectl::new(Path::new(ready["kubeconfig"].as_str().expect("a path")));
 
-    let (endpoint, port) = (
-        Endpoint::start("mine", addresses.endpoint(0)),
-        addresses.free_port(&[addresses.base().into()]),
-    );
+    let (endpoint, port) = (Endpoint::start("mine", addresses.endpoint(0)), addresses.free_port());
     let expose = block(&readme, "guideway expose")
         .replace("--port 18000", &format!("--port {port}"))
         .replace("127.0.0.1:8000", &endpoint.address().to_string());

@@ -74,7 +74,7 @@ impl Service<'_> {
 
     fn broker(&self, number: u8) -> Mosquitto {
         let address = self.cluster.addresses().endpoint(number);
-        Mosquitto::start(address, self.cluster.addresses().free_port(&[address.into()]))
+        Mosquitto::start(address, self.cluster.addresses().free_port())
     }
 
     /// [`Service::skewed`] for MQTT clients.

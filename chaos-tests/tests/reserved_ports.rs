@@ -41,7 +41,7 @@ fn a_node_starts_with_more_listeners_than_file_descriptors() {
     node.set("data.threads = 4");
     node.guideway(&["init"]).expect("a cluster");
     node.start();
-    let ports: BTreeSet<u16> = (0..64).map(|_| addresses.free_port(&[node.address().into()])).collect();
+    let ports: BTreeSet<u16> = (0..64).map(|_| addresses.free_port()).collect();
     let listeners = ports
         .iter()
         .map(|port| json!({"name": format!("p{port}"), "protocol": "TCP", "port": port}));

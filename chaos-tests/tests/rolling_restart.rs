@@ -3,7 +3,7 @@
 //!
 //! See docs/concepts/health.md. Two hundred endpoints; `GUIDEWAY_SOAK` asks for a thousand.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -105,16 +105,11 @@ impl Fixture<'_> {
 
 /// Ten endpoints at most share an address.
 fn places(cluster: &Cluster, count: usize) -> Vec<SocketAddr> {
+    let addresses = cluster.addresses();
     let numbers = (0..100_u8).cycle().take(count);
-    // Keeps all sockets open, so that the ports are distinct.
-    let held = numbers.map(|number| TcpListener::bind((cluster.addresses().endpoint(number), 0)));
-    let held: Vec<TcpListener> = held
-        .map(|held| held.expect("a loopback address has free ports"))
-        .collect();
-    let places = held
-        .iter()
-        .map(|held| held.local_addr().expect("a bound socket has an address"));
-    places.collect()
+    numbers
+        .map(|number| (addresses.endpoint(number), addresses.free_port()).into())
+        .collect()
 }
 
 /// Clients that connect in a loop through every node.

@@ -2,7 +2,7 @@
 //! session is listed with its endpoint and the reason for it.
 
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 
 use guideway_chaos_tests::mesh::wait_settled;
 use guideway_chaos_tests::workload::traffic::{self, Answer, Session};
@@ -154,18 +154,11 @@ fn review(api: &Api, client: SocketAddr, more: Value) -> Value {
     answer.json()["status"].clone()
 }
 
-/// Client addresses and ports that are free now; the block's client addresses belong to this test alone.
+/// Client addresses and ports; the block's client addresses belong to this test alone.
 fn clients(cluster: &Cluster) -> Vec<SocketAddr> {
-    let sockets: Vec<TcpListener> = (0..CLIENTS)
-        .map(|number| {
-            let client = cluster
-                .addresses()
-                .client(u8::try_from(10 + number % 30).expect("below 50"));
-            TcpListener::bind((client, 0)).expect("a loopback address has free ports")
-        })
-        .collect();
-    sockets
-        .iter()
-        .map(|socket| socket.local_addr().expect("a bound socket has an address"))
+    let addresses = cluster.addresses();
+    let clients = (10..40).cycle().take(CLIENTS);
+    clients
+        .map(|number| (addresses.client(number), addresses.free_port()).into())
         .collect()
 }

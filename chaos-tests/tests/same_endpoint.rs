@@ -3,7 +3,7 @@
 //! See docs/concepts/sessions.md: two nodes always agree, because hash, seed and tables are replicated.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 
 use guideway_chaos_tests::workload::traffic::{self, Answer};
 use guideway_chaos_tests::{Addresses, Cluster, Endpoint, manifest};
@@ -81,17 +81,11 @@ fn five_tuple_always_gets_the_same_endpoint() {
     }
 }
 
-/// Client addresses and ports that are free now; the block's client addresses belong to this test alone.
+/// Client addresses and ports; the block's client addresses belong to this test alone.
 fn tuples(addresses: &Addresses) -> Vec<SocketAddr> {
-    let sockets: Vec<TcpListener> = (0..TUPLES)
-        .map(|number| {
-            let client = addresses.client(u8::try_from(number % 4).expect("below 4"));
-            TcpListener::bind((client, 0)).expect("a loopback address has free ports")
-        })
-        .collect();
-    sockets
-        .iter()
-        .map(|socket| socket.local_addr().expect("a bound socket has an address"))
+    let clients = (0..4).cycle().take(TUPLES);
+    clients
+        .map(|number| (addresses.client(number), addresses.free_port()).into())
         .collect()
 }
 

@@ -15,7 +15,7 @@ use guideway_chaos_tests::{binary, bundle, program, unit, wait};
 fn backups_syslog_and_bundles_work_in_the_sandbox() {
     let (temporary, addresses) = (tempfile::tempdir().expect("a directory"), Addresses::claim());
     let (folder, host) = (temporary.path(), addresses.endpoint(0).into());
-    let collector = SocketAddr::new(host, addresses.free_port(&[host]));
+    let collector = SocketAddr::new(host, addresses.free_port());
     let rsyslog = Rsyslog::start(folder, collector, Input::Tcp);
     let (backups, archive) = (folder.join("backups"), folder.join("bundle.tar.gz"));
     let mut member = Member::prepare(folder, "box", addresses.base());

@@ -16,7 +16,7 @@ const NODES: [usize; 3] = [0, 1, 2];
 pub(crate) fn real_servers_with_their_own_clients(cluster: &Cluster) {
     let free = |number| {
         let address = cluster.addresses().endpoint(number);
-        (address, cluster.addresses().free_port(&[address.into()]))
+        (address, cluster.addresses().free_port())
     };
     let postgres = Postgres::start_with_tls(cluster.addresses().endpoint(0));
     let (address, port) = free(1);

@@ -23,7 +23,7 @@ pub(crate) fn services_share_a_port_by_sni(cluster: &Cluster) {
     let certificates = NAMES.map(|name| Certificate::make(cluster.directory(), name));
     let servers = [0, 1].map(|number| {
         let address = cluster.addresses().endpoint(number);
-        let port = cluster.addresses().free_port(&[address.into()]);
+        let port = cluster.addresses().free_port();
         TlsServer::start(address, port, &certificates[usize::from(number)])
     });
     configure(cluster, named, open, &servers);

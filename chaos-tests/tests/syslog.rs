@@ -43,7 +43,7 @@ impl Site {
 
     fn collector_address(&self) -> SocketAddr {
         let host = self.addresses.endpoint(1).into();
-        SocketAddr::new(host, self.addresses.free_port(&[host]))
+        SocketAddr::new(host, self.addresses.free_port())
     }
 
     /// Starts a node with a route, and returns it with the listener's address. No client has connected yet.
@@ -51,7 +51,7 @@ impl Site {
         let settings: Vec<&str> = settings.iter().map(String::as_str).collect();
         let host = self.addresses.base();
         let node = Node::init(self.path(), host, &settings, &[]);
-        let port = self.addresses.free_port(&[host.into()]);
+        let port = self.addresses.free_port();
         let (api, gateway) = (node.member.api(), manifest::gateway("edge", &[("main", port)]));
         api.apply_together(&[
             manifest::backend("app", &[self.endpoint.address()]),

@@ -210,7 +210,7 @@ impl Site {
     }
 
     fn free_port(&self) -> u16 {
-        self.addresses.free_port(&[self.floating(0), self.floating(1)])
+        self.addresses.free_port()
     }
 
     fn floating(&self, number: u8) -> IpAddr {

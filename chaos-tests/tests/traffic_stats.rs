@@ -35,7 +35,7 @@ fn expose(cluster: &Cluster, protocol: &str, endpoints: &[SocketAddr], more: &[V
 /// An address at which nothing listens.
 fn dead_endpoint(cluster: &Cluster) -> SocketAddr {
     let host = cluster.addresses().endpoint(1);
-    SocketAddr::new(host.into(), cluster.addresses().free_port(&[host.into()]))
+    SocketAddr::new(host.into(), cluster.addresses().free_port())
 }
 
 fn get(cluster: &Cluster, path: &str) -> Value {

@@ -12,7 +12,7 @@ fn commands_print_no_control_characters_and_quote_yaml() {
     node.guideway(&["init"]).expect("a cluster");
     node.start();
 
-    let port = addresses.free_port(&[node.address().into()]);
+    let port = addresses.free_port();
     let tls = json!({"mode": "Terminate", "certificateRefs": [{"name": "a\u{1b}[2J\u{9b}\nforged"}]});
     let listeners = json!([{"name": "main", "protocol": "TLS", "port": port, "tls": tls}]);
     node.api().apply(&manifest::gateway_with("escapes", listeners));

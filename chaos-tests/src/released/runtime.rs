@@ -106,7 +106,7 @@ fn exit_codes(facts: &mut Inventory, node: &Member, directory: &Path) {
 
 /// Serves plain TCP, UDP, a dead endpoint, and TLS with a PROXY header and a client certificate. Returns the listeners' ports.
 fn configure_and_send(facts: &mut Inventory, node: &Member, addresses: &Addresses) -> [u16; 4] {
-    let ports = [(); 4].map(|()| addresses.free_port(&[node.address().into()]));
+    let ports = [(); 4].map(|()| addresses.free_port());
     let [tcp, udp, dead, tls] = ports.map(|port| SocketAddr::from((node.address(), port)));
     let stream = Endpoint::start("stream", addresses.endpoint(0));
     let echo = DatagramEndpoint::start(addresses.endpoint(1), false);

@@ -17,7 +17,7 @@ fn challenges_share_a_port_with_a_tcp_route() {
     let (addresses, folder) = (Addresses::claim(), tempfile::tempdir().expect("a directory"));
     let (own, elsewhere) = (addresses.endpoint(3), addresses.endpoint(2));
     let mut node = Node::init(folder.path(), own, &[], &[]);
-    let (api, pebble) = (node.api(), Pebble::start(&addresses, &[own.into(), elsewhere.into()]));
+    let (api, pebble) = (node.api(), Pebble::start(&addresses));
     let records = format!("update add web.example.test 1 A {own}\nupdate add slow.example.test 1 A {elsewhere}");
     pebble.named.update(&records);
     let web = certificate("web", "http", &["web.example.test"]);

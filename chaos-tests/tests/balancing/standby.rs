@@ -25,7 +25,7 @@ fn backend(name: &str, endpoints: &[SocketAddr], standby: Value) -> Value {
 fn places<const COUNT: usize>(cluster: &Cluster) -> [SocketAddr; COUNT] {
     let ips: [IpAddr; COUNT] =
         std::array::from_fn(|number| cluster.addresses().endpoint(u8::try_from(number).expect("few")).into());
-    let port = cluster.addresses().free_port(&ips);
+    let port = cluster.addresses().free_port();
     ips.map(|ip| SocketAddr::new(ip, port))
 }
 

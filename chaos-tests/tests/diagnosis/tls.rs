@@ -17,11 +17,11 @@ fn tls_and_sni_mismatches_are_diagnosed() {
     let host = |number| cluster.addresses().endpoint(number);
     let certificate = Certificate::make(cluster.directory(), NAME);
     let plain = Endpoint::start("plain", host(0));
-    let port = cluster.addresses().free_port(&[host(1).into()]);
+    let port = cluster.addresses().free_port();
     let tls = TlsServer::start(host(1), port, &certificate);
-    let port = cluster.addresses().free_port(&[host(2).into()]);
+    let port = cluster.addresses().free_port();
     let strict = TlsServer::start_with(host(2), port, &certificate, &["-Verify", "1", "-tls1_2"]);
-    let port = cluster.addresses().free_port(&[host(3).into()]);
+    let port = cluster.addresses().free_port();
     let old = TlsServer::start_with(host(3), port, &certificate, &["-tls1_2"]);
 
     let mut setup = Cases::of(&cluster);
@@ -93,7 +93,7 @@ fn upstream_handshake_failure_is_diagnosed() {
     let (cluster, kubectl) = start();
     let host = cluster.addresses().endpoint(0);
     let certificate = Certificate::make(cluster.directory(), NAME);
-    let port = cluster.addresses().free_port(&[host.into()]);
+    let port = cluster.addresses().free_port();
     let server = TlsServer::start(host, port, &certificate);
     let mut setup = Cases::of(&cluster);
     let trouble = (clients::tls as clients::Round, "EndpointHandshakeFailed");

@@ -144,7 +144,7 @@ fn names_and_ids_survive_an_in_place_upgrade() {
     let mut node = Node::init(folder.path(), addresses.base(), &[], &[]);
     let certificate = Certificate::make(folder.path(), "example.test");
     let (_servers, endpoints) = servers(&addresses, &certificate, true);
-    let listener = SocketAddr::from((addresses.base(), addresses.free_port(&[addresses.base().into()])));
+    let listener = SocketAddr::from((addresses.base(), addresses.free_port()));
     let fields = json!({"affinity": {"type": "QUIC", "quic": {"serverIDLength": 2}}});
     let policy = manifest::backend_traffic_policy("a", "TLSRoute", "a", fields);
     expose(

@@ -104,7 +104,7 @@ fn download_survives_rebinding_and_node_loss() {
     std::fs::write(root.join("file"), &content).expect("written");
     let endpoints = [0, 1, 2].map(|number| {
         let ip = cluster.addresses().endpoint(number);
-        SocketAddr::from((ip, cluster.addresses().free_port(&[ip.into()])))
+        SocketAddr::from((ip, cluster.addresses().free_port()))
     });
     let _servers = endpoints.map(|address| serve(address, &certificate, &root));
     let fields = json!({"healthCheck": {"active": {"type": "QUIC", "initialState": "Down", "timeout": "10s"}}});

@@ -80,7 +80,7 @@ fn is_probed_and_resolved(site: &Site, bank: &Tenant<'_>) {
         "tenant create bank --endpoints {} --endpoints {}",
         places[0], places[1]
     ));
-    let (port, listener) = (site.addresses.free_port(&places.map(Into::into)), site.free_port());
+    let (port, listener) = (site.addresses.free_port(), site.free_port());
     let start = |label: &str, index: usize| Endpoint::start_at(label, (places[index], port).into());
     let (first, _second) = (start("first", 0), start("second", 1));
     site.names.set_records("vault", &places[..1]);

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use guideway_chaos_tests::Addresses;
 use guideway_consensus::{Config, Consensus, Founding, Joining, Names, Tuning};
 use guideway_model::flow::FlowKey;
 use guideway_model::meta::Uid;
@@ -111,7 +112,8 @@ impl Member {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pins_keep_up_and_evict_oldest() {
     let directory = tempfile::tempdir().expect("a directory");
-    let members = start(directory.path()).await;
+    let addresses = Addresses::claim();
+    let members = start(directory.path(), &addresses).await;
     let pool = make_pool(&members[0].consensus).await;
     let long = std::env::var_os("GUIDEWAY_SOAK").is_some();
     let each = if long {
@@ -218,8 +220,8 @@ fn endpoint() -> SocketAddr {
     SocketAddr::from(([192, 0, 2, 1], 80))
 }
 
-async fn start(directory: &Path) -> Vec<Member> {
-    let facts: Vec<NodeInfo> = (1..=NODES).map(facts).collect();
+async fn start(directory: &Path, addresses: &Addresses) -> Vec<Member> {
+    let facts: Vec<NodeInfo> = (1..=NODES).map(|number| facts(number, addresses)).collect();
     let dirs: Vec<_> = facts.iter().map(|facts| directory.join(&facts.name)).collect();
     let init = Command::InitCluster {
         cluster: Uid("cluster".to_owned()),
@@ -293,15 +295,11 @@ async fn member(dir: &Path, facts: &NodeInfo) -> Member {
     }
 }
 
-fn facts(number: u32) -> NodeInfo {
-    // An address range for this process, so that a port that was free stays free.
-    let [_, _, high, low] = std::process::id().to_be_bytes();
-    let number = u8::try_from(number).expect("fits");
-    let ip = Ipv4Addr::new(127, high | 0x80, low, number);
-    let free = std::net::TcpListener::bind((ip, 0)).and_then(|listener| listener.local_addr());
+fn facts(number: u32, addresses: &Addresses) -> NodeInfo {
+    let ip = addresses.host(u8::try_from(number).expect("fits"));
     NodeInfo {
         name: format!("node-{number}"),
-        peer_address: free.expect("a free port").to_string(),
+        peer_address: SocketAddr::from((ip, addresses.free_port())).to_string(),
         api_url: String::new(),
         metrics_url: String::new(),
         data_address: None,
