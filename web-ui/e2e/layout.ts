@@ -1,7 +1,9 @@
 // Layout checks that run in the page.
 
 /** Elements that reach past the right edge of the window, and tables that scroll sideways. */
-export function sidewaysScrolling(): string[] {
+export async function sidewaysScrolling(): Promise<string[]> {
+  // A chart follows its container in a ResizeObserver, which runs after the animation callbacks of the next frame.
+  await new Promise((rendered) => requestAnimationFrame(() => requestAnimationFrame(rendered)));
   const describe = (element: Element) => `${element.tagName}.${element.getAttribute("class") ?? ""}: ${element.textContent.slice(0, 40)}`;
   const found = [...document.querySelectorAll(".table-box, .sessions")].filter((table) => table.scrollWidth > table.clientWidth + 1).map(describe);
   if (document.documentElement.scrollWidth <= window.innerWidth + 1) return found;

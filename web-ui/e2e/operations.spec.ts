@@ -38,8 +38,7 @@ async function inspect(page: Page, name: string): Promise<void> {
   expect.soft(await page.evaluate(faint), `${name}: contrast`).toEqual([]);
   expect.soft(await violations(page), name).toEqual([]);
   await page.setViewportSize(PHONE);
-  // Charts follow their container one frame later.
-  await expect.configure({ soft: true }).poll(() => page.evaluate(sidewaysScrolling), { message: `${name}: sideways scrolling`, timeout: 10_000 }).toEqual([]);
+  expect.soft(await page.evaluate(sidewaysScrolling), `${name}: sideways scrolling`).toEqual([]);
   await page.screenshot({ path: `test-results/pages/${name}-phone.png`, fullPage: true });
   await page.setViewportSize(DESKTOP);
 }
