@@ -237,11 +237,12 @@ impl Engine {
         inputs.local.retain(|address| cluster.addresses.contains_key(address));
         inputs.local.extend(&cluster.held);
         inputs.connections.lock().floating = cluster.addresses.keys().copied().collect();
-        for address in inputs.cluster.held.difference(&cluster.held) {
-            self.lost_addresses.insert(*address);
-            inputs.tickles.forget_resets(*address);
-            (self.running.iter_mut()).for_each(|running| running.flows.takeovers.forget(*address));
+        let moved = &inputs.cluster.held ^ &cluster.held;
+        inputs.tickles.forget_resets(&moved);
+        if let Some(running) = self.running.as_mut().filter(|_| !moved.is_empty()) {
+            running.flows.takeovers.restart(&moved, now());
         }
+        self.lost_addresses.extend(moved);
         self.lost_addresses.retain(|address| !cluster.held.contains(address));
         let sources = cluster.addresses.iter().filter(|(_, floating)| floating.home.is_some());
         inputs.has_source_pool =

@@ -14,6 +14,7 @@ mod floods;
 mod handshake;
 mod idle_close;
 mod model;
+mod move_counts;
 mod namespaces;
 mod packets;
 mod port_reuse;

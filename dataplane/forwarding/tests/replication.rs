@@ -21,7 +21,7 @@ use crate::packets::connect;
 /// Where the record is in its frame, which travels over IPv4.
 const RECORD: std::ops::Range<usize> = 42..162;
 
-fn pair(is_ipv4: bool, protocol: Protocol) -> [Node; 2] {
+pub(crate) fn pair(is_ipv4: bool, protocol: Protocol) -> [Node; 2] {
     let nodes = [1, 2].map(|number| {
         let node = Node::start(number, 16_384);
         node.apply(&plan(

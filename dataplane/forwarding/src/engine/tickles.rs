@@ -67,8 +67,8 @@ impl Tickles {
         self.resets.get(&address).copied().unwrap_or(0)
     }
 
-    pub(super) fn forget_resets(&mut self, address: IpAddr) {
-        self.resets.remove(&address);
+    pub(super) fn forget_resets(&mut self, addresses: &BTreeSet<IpAddr>) {
+        self.resets.retain(|address, _| !addresses.contains(address));
     }
 
     /// Takes a segment that has no connection. Returns whether to reset it, and whether for the first time.

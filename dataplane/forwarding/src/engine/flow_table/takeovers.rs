@@ -1,6 +1,6 @@
 //! Finds out which sessions work after this node has taken them over, for the report of a move.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use crate::abi::{FROM_CLIENT, FROM_ENDPOINT, Flow, flag};
@@ -27,9 +27,24 @@ struct Takeover {
     at: i64,
     /// The client's acknowledgement, once one of its packets has passed this node.
     ack: Option<u32>,
-    replies: u64,
+    /// The count of replies before the takeover, once the flow has been observed.
+    replies: Option<u64>,
     has_reply: bool,
     is_resumed: bool,
+}
+
+impl Takeover {
+    fn new(id: u64, address: IpAddr, at: i64) -> Takeover {
+        Takeover {
+            id,
+            address,
+            at,
+            ack: None,
+            replies: None,
+            has_reply: false,
+            is_resumed: false,
+        }
+    }
 }
 
 impl Takeovers {
@@ -38,16 +53,8 @@ impl Takeovers {
         if is_known || flow.is_affinity_entry() || flow.is_quic() {
             return;
         }
-        let takeover = Takeover {
-            id: flow.mapping.id,
-            address: flow.mapping.client.destination().ip(),
-            at: now,
-            ack: None,
-            replies: flow.packets[FROM_ENDPOINT],
-            has_reply: false,
-            is_resumed: false,
-        };
-        self.open.insert(slot, takeover);
+        let address = flow.mapping.client.destination().ip();
+        self.open.insert(slot, Takeover::new(flow.mapping.id, address, now));
         self.last = now;
     }
 
@@ -60,11 +67,11 @@ impl Takeovers {
         if takeover.id != flow.mapping.id || flow.has(flag::CLOSED | flag::UNLINKED) {
             return self.remove(slot);
         }
-        if now < takeover.at + REPORT_LAG {
-            takeover.replies = flow.packets[FROM_ENDPOINT];
+        if now < takeover.at + REPORT_LAG || takeover.replies.is_none() {
+            takeover.replies = Some(flow.packets[FROM_ENDPOINT]);
         }
         takeover.has_reply |= flags & flag::ACTIVE[FROM_ENDPOINT] != 0
-            || flow.packets[FROM_ENDPOINT] > takeover.replies
+            || Some(flow.packets[FROM_ENDPOINT]) > takeover.replies
             || takeover.ack.is_some_and(|ack| flow.is_tcp() && ack != flow.ack);
         if flags & flag::ACTIVE[FROM_CLIENT] != 0 {
             takeover.ack.get_or_insert(flow.ack);
@@ -92,9 +99,17 @@ impl Takeovers {
         )
     }
 
-    pub(in crate::engine) fn forget(&mut self, address: IpAddr) {
-        self.open.retain(|_, takeover| takeover.address != address);
-        self.resumed.remove(&address);
+    /// Restarts the counts of addresses that have come or gone. Late packets and stale neighbours cause takeovers on a node that does not
+    /// hold the address, and those prove nothing about a later move. Open sessions stay as unconfirmed, because the first packets after a
+    /// move can arrive before the forwarder hears of it.
+    pub(in crate::engine) fn restart(&mut self, addresses: &BTreeSet<IpAddr>, now: i64) {
+        self.resumed.retain(|address, _| !addresses.contains(address));
+        for takeover in self.open.values_mut() {
+            if addresses.contains(&takeover.address) {
+                *takeover = Takeover::new(takeover.id, takeover.address, now);
+            }
+        }
+        self.last = now;
     }
 
     pub(in crate::engine) fn expire(&mut self, now: i64) {
