@@ -29,7 +29,7 @@ impl HaProxy {
             format!("{global}defaults\n  timeout connect 10s\n  timeout client 60s\n  timeout server 60s\n{sections}");
         std::fs::write(&file, text).expect("the configuration can be written");
         unprivileged::own(folder.path());
-        let mut arguments = unprivileged::arguments();
+        let mut arguments = unprivileged::arguments(folder.path());
         arguments.push(program::find("haproxy").display().to_string());
         arguments.extend(["-db".to_owned(), "-f".to_owned(), file.display().to_string()]);
         let mut server = Process::start("setpriv", arguments);

@@ -69,14 +69,14 @@ impl MariaDb {
         let place = |name: &str| folder.path().join(name).display().to_string();
         let data = format!("--datadir={}", place("data"));
         let mut install = program::command("setpriv");
-        install.args(unprivileged::arguments());
+        install.args(unprivileged::arguments(folder.path()));
         install
             .arg(program::find("mariadb-install-db"))
             .arg("--no-defaults")
             .arg(&data);
         install.args(["--auth-root-authentication-method=normal", "--skip-test-db"]);
-        program::must(install.current_dir(folder.path()));
-        let mut arguments = unprivileged::arguments();
+        program::must(&mut install);
+        let mut arguments = unprivileged::arguments(folder.path());
         arguments.push(program::find("mariadbd").display().to_string());
         arguments.extend(["--no-defaults".to_owned(), data]);
         arguments.extend([

@@ -44,7 +44,7 @@ impl Mosquitto {
         );
         std::fs::write(&configuration, text).expect("the configuration can be written");
         unprivileged::own(folder.path());
-        let mut arguments = unprivileged::arguments();
+        let mut arguments = unprivileged::arguments(folder.path());
         arguments.push(program::find("mosquitto").display().to_string());
         arguments.extend(["-c".to_owned(), configuration.display().to_string()]);
         let mut server = Process::start("setpriv", arguments);

@@ -95,7 +95,7 @@ impl Named {
         // Not `fs::copy`: the child of another thread could inherit the open file, and `exec` would fail with ETXTBSY.
         program::must(program::command("cp").arg(program::find("named")).arg(&copy));
         unprivileged::own(folder.path());
-        let mut arguments = unprivileged::arguments();
+        let mut arguments = unprivileged::arguments(folder.path());
         arguments.push(copy.display().to_string());
         arguments.extend(["-g", "-4", "-n", "1", "-c"].map(str::to_owned));
         arguments.push(folder.path().join("named.conf").display().to_string());

@@ -93,7 +93,7 @@ impl Nginx {
         );
         std::fs::write(&file, text).expect("the configuration can be written");
         unprivileged::own(folder.path());
-        let mut arguments = unprivileged::arguments();
+        let mut arguments = unprivileged::arguments(folder.path());
         arguments.push(program::find("nginx").display().to_string());
         arguments.extend(["-e", "stderr", "-c"].map(str::to_owned));
         arguments.push(file.display().to_string());

@@ -82,13 +82,9 @@ impl Patroni {
 
     /// Starts a member, without waiting for it.
     pub fn run(&mut self, lab: &Lab, number: u8) {
-        let mut arguments = vec![
-            format!("--chdir={}", self.folder.path().display()),
-            "setpriv".to_owned(),
-        ];
-        arguments.extend(unprivileged::arguments());
+        let mut arguments = unprivileged::arguments(self.folder.path());
         arguments.extend([program::find("patroni"), self.file(number)].map(|path| path.display().to_string()));
-        let process = lab.inside(number, || Process::start("env", arguments));
+        let process = lab.inside(number, || Process::start("setpriv", arguments));
         self.members.insert(number, process);
     }
 

@@ -83,7 +83,7 @@ impl Postgres {
         let folder = folder();
         unprivileged::own(folder.path());
         let mut copy = Command::new("setpriv");
-        copy.args(unprivileged::arguments())
+        copy.args(unprivileged::arguments(folder.path()))
             .arg(self.clients.binaries.join("pg_basebackup"))
             .args(["--no-sync", "--checkpoint=fast", "--write-recovery-conf", "--pgdata"])
             .arg(folder.path().join("data"));
@@ -110,7 +110,7 @@ impl Postgres {
         unprivileged::own(folder.path());
         let mut initdb = Command::new("setpriv");
         initdb
-            .args(unprivileged::arguments())
+            .args(unprivileged::arguments(folder.path()))
             .arg(binaries.join("initdb"))
             .args([
                 "--no-sync",
@@ -148,7 +148,7 @@ impl Postgres {
     fn serve(folder: TempDir, clients: Clients, address: SocketAddr, settings: &[String]) -> Postgres {
         let mut arguments = clients.inside.clone();
         arguments.push("setpriv".to_owned());
-        arguments.extend(unprivileged::arguments());
+        arguments.extend(unprivileged::arguments(folder.path()));
         arguments.extend([
             clients.binaries.join("postgres").display().to_string(),
             "-D".into(),

@@ -37,7 +37,7 @@ impl Redis {
         let file = folder.path().join("redis.conf");
         std::fs::write(&file, "").expect("a new file");
         unprivileged::own(folder.path());
-        let mut arguments = unprivileged::arguments();
+        let mut arguments = unprivileged::arguments(folder.path());
         arguments.push(program::find("redis-server").display().to_string());
         if is_sentinel {
             arguments.extend([file.display().to_string(), "--sentinel".to_owned()]);

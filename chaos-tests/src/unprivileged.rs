@@ -7,13 +7,15 @@ use rustix::process::geteuid;
 
 use crate::program;
 
-/// Arguments of `setpriv` that make its program end with the test, and give up root if the test has it.
-pub fn arguments() -> Vec<String> {
+/// Arguments of `setpriv` that make its program end with the test, and give up root if the test has it. The program runs in `folder`,
+/// because `nobody` may have no access to the checkout.
+pub fn arguments(folder: &Path) -> Vec<String> {
     let mut arguments: Vec<&str> = vec!["--pdeathsig", "INT"];
     if geteuid().is_root() {
         arguments.extend(["--reuid=nobody", "--regid=nogroup", "--clear-groups"]);
     }
-    arguments.push("--");
+    let chdir = format!("--chdir={}", folder.display());
+    arguments.extend(["--", "env", &chdir]);
     arguments.into_iter().map(str::to_owned).collect()
 }
 
