@@ -218,11 +218,15 @@ fn pods_see_their_clients_through_a_rollout_and_a_power_cut() {
     roll_out(&site, sockets, &first);
 
     let [own, _] = in_pod_network(WORKERS[0].0, 2);
-    let inner = site
-        .lab
-        .inside(WORKERS[0].2, || Connection::open(sockets[0], own))
-        .expect("a pod reaches the Service");
-    assert_eq!(inner.greeting.peer.ip().to_canonical(), own);
+    // Until kube-proxy has removed the terminating pod, it may connect that pod to itself, and it masquerades such a connection.
+    let inner = wait::until("a pod reaches the other pod", || {
+        let connection = site.lab.inside(WORKERS[0].2, || Connection::open(sockets[0], own));
+        let greeting = connection.expect("a pod reaches the Service").greeting;
+        (greeting.endpoint == WORKERS[1].2)
+            .then_some(greeting)
+            .ok_or_else(|| format!("{greeting:?}"))
+    });
+    assert_eq!(inner.peer.ip().to_canonical(), own);
 
     connections.extend(sockets.map(|server| site.open(server).expect("a connection")));
     let mut flows = sockets.map(|server| Flow::open(server, site.client(server)).expect("a flow"));
