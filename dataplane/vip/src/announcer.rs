@@ -72,7 +72,7 @@ pub struct HookSettings {
 /// Whether a node listens on an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Listening {
-    /// It has not tried every port yet.
+    /// It has not tried every port yet, or still lacks the current configuration or its peers' flows.
     NotYet,
     /// On at least one port, or the address has none.
     Yes,
@@ -83,7 +83,8 @@ pub enum Listening {
 /// This node's view of address ownership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct View {
-    /// By address.
+    /// By address. A report without a problem says that the node holds the address or can take it, so there is none while it is
+    /// [`Listening::NotYet`].
     pub reports: BTreeMap<IpAddr, AddressReport>,
     /// Whether the node is shutting down and has given up every address that another node could take.
     pub has_left: bool,

@@ -54,6 +54,8 @@ pub(super) struct Heartbeats {
     /// The BGP addresses that the node is able to serve.
     bgp: BTreeSet<IpAddr>,
     problems: BTreeMap<IpAddr, AddressProblem>,
+    /// The addresses that have no problem, but that the node is not ready to take.
+    awaited: BTreeSet<IpAddr>,
     placed: Duration,
     view: View,
     /// From the old process, until the interfaces are scanned. Meanwhile its leases and its view stand.
@@ -88,6 +90,7 @@ impl Heartbeats {
             routed: None,
             bgp: BTreeSet::new(),
             problems: BTreeMap::new(),
+            awaited: BTreeSet::new(),
             placed: Duration::ZERO,
             view,
             inherited,
@@ -240,7 +243,7 @@ impl Heartbeats {
         let (kernel, addresses) = (Arc::clone(&self.kernel), Arc::clone(&self.settings.addresses));
         let missing = [false, true].map(missing_capabilities);
         let mut placed = Placed::new();
-        (self.problems, self.bgp) = Default::default();
+        (self.problems, self.bgp, self.awaited) = Default::default();
         if self.settings.hooks.witnesses.contains(&self.config.identity.0) {
             let with_hook = (addresses.iter()).filter(|(assignment, _)| assignment.announce == Announce::Hook);
             for (assignment, _) in with_hook {
@@ -284,13 +287,10 @@ impl Heartbeats {
                 }
                 Ok(())
             });
-            self.problems.extend(
-                found
-                    .err()
-                    .or(obstacle)
-                    .or(impairment)
-                    .map(|problem| (address, problem)),
-            );
+            match found.err().or(obstacle).or(impairment) {
+                Some(problem) => drop(self.problems.insert(address, problem)),
+                None => self.awaited.extend((!is_able).then_some(address)),
+            }
         }
         placed
     }
@@ -407,6 +407,9 @@ impl Heartbeats {
                 (address, report)
             }));
         }
+        reports.retain(|address, report| {
+            !self.awaited.contains(address) || report.problem.is_some() || report.is_held_by(self.config.identity.0)
+        });
         let addresses = self.settings.addresses.iter().map(|(assignment, _)| assignment);
         let with_hook = addresses.filter(|assignment| assignment.announce == Announce::Hook);
         let with_hook: BTreeSet<IpAddr> = with_hook.map(|assignment| assignment.address).collect();
