@@ -245,11 +245,14 @@ impl DataPath {
             .ok()
     }
 
-    /// Answers a peer's request of the replication stream. An idle stream waits for a change, and needs no blocking thread.
+    /// Answers a peer's request of the replication stream. A peer that is up to date waits for a change, and needs no blocking thread.
     pub(crate) async fn answer_pull(&self, request: Bytes) -> Option<Vec<u8>> {
         /// Less than the second after which a peer can take silence for a loss.
         const LONG_POLL: Duration = Duration::from_millis(700);
-        tokio::time::timeout(LONG_POLL, self.forwarding.activity()).await.ok();
+        // A peer that has just loaded its program accepts no replication record before the response.
+        if self.forwarding.forwarder.is_up_to_date(&request) {
+            tokio::time::timeout(LONG_POLL, self.forwarding.activity()).await.ok();
+        }
         match self.forwarding.forwarder.try_answer(&request) {
             None => (self.block_on_forwarder(move |forwarder| forwarder.answer(&request))).await?,
             response => response,

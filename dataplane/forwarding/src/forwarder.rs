@@ -418,7 +418,13 @@ impl Forwarder {
         Pull::new(&*self.shared.engine.try_lock().ok()?, peer)
     }
 
-    /// Whether a response would tell a peer nothing new until [`Observer::on_activity`]. Does not block.
+    /// Whether a peer's request asks for no flow or connection that it lacks; `false` if finding out would block.
+    pub fn is_up_to_date(&self, request: &[u8]) -> bool {
+        (self.shared.engine.try_lock()).is_ok_and(|engine| engine.is_up_to_date(request))
+    }
+
+    /// Whether a response would tell a peer that [is up to date](Forwarder::is_up_to_date) nothing new until
+    /// [`Observer::on_activity`]. Does not block.
     pub fn is_idle(&self) -> bool {
         self.shared.is_idle.load(Ordering::Acquire)
     }

@@ -44,6 +44,18 @@ fn open([first, second]: &[Node; 2], frame: &[u8]) -> ((SocketAddr, SocketAddr),
     (path, record)
 }
 
+/// An idle node delays its response to a request that is up to date. The first response has its record key, even if it has no flow.
+#[test]
+fn a_first_request_is_not_up_to_date() {
+    let [first, second] = pair(true, Protocol::Tcp);
+    let request = |from: &Node, to: &Node| from.forwarder.pull(to.id).expect("a request").request;
+    let (initial, later) = (request(&first, &second), request(&second, &first));
+    until("a request after a pull is up to date", || {
+        assert!(!second.forwarder.is_up_to_date(&initial));
+        first.forwarder.is_up_to_date(&later).then_some(())
+    });
+}
+
 #[test]
 fn a_record_lets_another_node_continue_from_either_side() {
     for is_ipv4 in [true, false] {
