@@ -317,9 +317,14 @@ impl PsqlSession {
         stdin.flush().expect("psql reads what it is sent");
     }
 
-    /// Ends the session, and returns its output.
+    /// Ends the session, and returns its output, which must fit a pipe.
     pub fn finish(mut self) -> Result<String, String> {
         drop(self.stdin.take());
+        // On a lost connection TCP gives up only after a quarter of an hour.
+        wait::until("psql ends", || {
+            let status = self.child.try_wait().map_err(|error| error.to_string())?;
+            status.ok_or_else(|| "it still waits for the server".to_owned())
+        });
         let output = self.child.wait_with_output().map_err(|error| error.to_string())?;
         if output.status.success() {
             Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())

@@ -152,6 +152,8 @@ fn a_transaction_survives_the_loss_of_any_member_and_a_rolling_upgrade() {
         pair.until(survivor, "status", |status| {
             (status.lines()).any(|line| line.contains(" leader ") && !line.starts_with(&name(WITNESS)))
         });
+        // Until then the status is that of the victim's previous process.
+        pair.until(survivor, "get problems -A", |list| list.contains("NodeLost"));
         pair.set_links(victim, "up");
         pair.start(victim, true);
         pair.wait_until_whole();
