@@ -127,6 +127,8 @@ pub(crate) fn silent_clients_of_a_lost_node_are_reset(site: &mut Site, fault: Fa
 }
 
 pub(crate) fn clients_of_a_frozen_node_are_not_reset_before_it_dies(site: &mut Site) {
+    // Only nodes with a flow table count their peers as synchronized.
+    let _forwarded = Route::served(site, "TCP", Mode::Nat);
     let mut route = Route::new(site, "TCP", Mode::Proxy);
     route.inherits_mode = false;
     route.serve(site);
@@ -137,6 +139,8 @@ pub(crate) fn clients_of_a_frozen_node_are_not_reset_before_it_dies(site: &mut S
     site.wait_for_takeover(&others(VICTIM));
     let_heartbeats_pass(site);
     site.lab.signal(VICTIM, Signal::CONT);
+    // Second chances skip the node until its peers hear it again.
+    site.wait_sample(&NODES, "guideway_forwarding_peers_synchronized", &[], 6.0);
     site.wait_for_members();
     assert_eq!(site.sample(&NODES, "guideway_forwarding_tickles_total", &[]), 0.0);
     connection.assert_echoes(1000);
