@@ -245,7 +245,7 @@ impl DataPath {
             .ok()
     }
 
-    /// Answers a peer's request of the replication stream. A peer that is up to date waits for a change, and needs no blocking thread.
+    /// Answers a peer's request of the replication stream. An idle stream holds one that is up to date, without a blocking thread.
     pub(crate) async fn answer_pull(&self, request: Bytes) -> Option<Vec<u8>> {
         /// Less than the second after which a peer can take silence for a loss.
         const LONG_POLL: Duration = Duration::from_millis(700);
