@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::io;
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::random::Random;
+use crate::wait;
 
 /// A /24 reserved for one test: a block of 127.0.0.0/8, or a network in the test's own namespaces.
 ///
@@ -45,16 +47,28 @@ impl Addresses {
             if second < 64 {
                 continue;
             }
-            let claim = SocketAddr::from((Ipv4Addr::new(127, second, third, RESERVED_HOST), CLAIM_PORT));
-            if let Ok(claim) = UdpSocket::bind(claim) {
-                return Addresses {
-                    network: [127, second, third],
-                    allocated: Arc::default(),
-                    claim: Some(claim),
-                };
+            if let Ok(addresses) = Addresses::try_claim([127, second, third]) {
+                return addresses;
             }
         }
         panic!("no free block of loopback addresses after 1000 attempts");
+    }
+
+    /// Waits for the block that recorded data names, and claims it.
+    pub fn claim_block(network: [u8; 3]) -> Addresses {
+        wait::until("the block of addresses", || {
+            Addresses::try_claim(network).map_err(|error| error.to_string())
+        })
+    }
+
+    fn try_claim(network: [u8; 3]) -> io::Result<Addresses> {
+        let [first, second, third] = network;
+        let claim = UdpSocket::bind((Ipv4Addr::new(first, second, third, RESERVED_HOST), CLAIM_PORT))?;
+        Ok(Addresses {
+            network,
+            allocated: Arc::default(),
+            claim: Some(claim),
+        })
     }
 
     /// Claims a block that allocates none of this one's ports.

@@ -1,9 +1,9 @@
-//! Promise: a node hands over to, and takes over from, a process that speaks the upgrade protocol of a release, at
+//! Promise: a node hands over to, and takes over from, a process that speaks the upgrade protocol of the last release, at
 //! that release's cluster level.
 //!
 //! `formats/handover-protocol.txt` has the frames of an upgrade of the release, one per line: the sender, the number of file
 //! descriptors, the payload in hexadecimal or `-`, and the message. The tests play one side against the real binary.
-//! From 0.4.0 on, it also has an old process's request for leases, and the response of a node with the release's data.
+//! It also has an old process's request for leases, and the response of a node with the release's data.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -17,8 +17,7 @@ use guideway_chaos_tests::released::data;
 use guideway_chaos_tests::{Addresses, repository, wait};
 use serde_json::{Value, json};
 
-/// The releases that upgrade in place.
-const RELEASES: [&str; 3] = ["0.2.0", "0.3.0", "0.4.0"];
+const RELEASE: &str = "0.5.0";
 
 /// Fields whose values differ between runs; only their types are compared.
 const VARIABLE: [&str; 9] = [
@@ -34,25 +33,14 @@ const VARIABLE: [&str; 9] = [
 ];
 
 #[test]
-fn node_hands_over_to_each_release() {
-    RELEASES.into_iter().for_each(hand_over_to);
-}
-
-#[test]
-fn node_takes_over_from_each_release() {
-    RELEASES.into_iter().for_each(take_over_from);
-}
-
-#[test]
 fn node_delegates_leases_to_a_released_process() {
-    let release = "0.4.0";
     let (addresses, directory) = (Addresses::claim(), tempfile::tempdir().expect("a directory"));
-    let mut node = released_node(release, directory.path(), &addresses);
+    let mut node = released_node(directory.path(), &addresses);
     node.start();
-    let expected = outline(golden(release, "lease-response"));
+    let expected = outline(golden("lease-response"));
     wait::until("the released lease", || {
         let mut control = connect(&node);
-        let request = encode(&golden(release, "lease-request"));
+        let request = encode(&golden("lease-request"));
         control.write_all(&request).expect("an open socket");
         let response = outline(read_frame(&mut control));
         (response == expected).then_some(()).ok_or(format!("{response:?}"))
@@ -67,21 +55,22 @@ fn connect(node: &Member) -> UnixStream {
     control
 }
 
-fn hand_over_to(release: &str) {
+#[test]
+fn node_hands_over_to_the_release() {
     let (addresses, directory) = (Addresses::claim(), tempfile::tempdir().expect("a directory"));
     let [script, replies, received] = ["new", "new.in", "new.out"].map(|name| directory.path().join(name));
-    fs::write(replies, encode(&golden(release, "new"))).expect("a writable directory");
+    fs::write(replies, encode(&golden("new"))).expect("a writable directory");
     // The standard input of the new process is the socket.
     fs::write(&script, "#!/bin/sh\ncat \"$0.in\" >&0\nexec cat >\"$0.out\"\n").expect("a writable directory");
     fs::set_permissions(&script, fs::Permissions::from_mode(0o700)).expect("an own file");
-    let mut node = released_node(release, directory.path(), &addresses);
+    let mut node = released_node(directory.path(), &addresses);
     node.start();
 
-    let mut request = golden(release, "request");
+    let mut request = golden("request");
     (request[0].message["binary"], request[0].message["config"]) = (json!(script), json!(node.config()));
     let mut control = connect(&node);
     control.write_all(&encode(&request)).expect("an open socket");
-    assert_eq!(outline(read_frame(&mut control)), outline(golden(release, "response")));
+    assert_eq!(outline(read_frame(&mut control)), outline(golden("response")));
 
     let frames = wait::until("the commit", || {
         let mut file = fs::File::open(&received).map_err(|error| error.to_string())?;
@@ -91,20 +80,21 @@ fn hand_over_to(release: &str) {
             _ => Err(format!("{frames:?}")),
         }
     });
-    assert_eq!(frames, outline(golden(release, "old")), "{release}");
+    assert_eq!(frames, outline(golden("old")));
 }
 
-fn take_over_from(release: &str) {
+#[test]
+fn node_takes_over_from_the_release() {
     let (addresses, directory) = (Addresses::claim(), tempfile::tempdir().expect("a directory"));
-    let node = released_node(release, directory.path(), &addresses);
-    let mut frames = golden(release, "old");
+    let node = released_node(directory.path(), &addresses);
+    let mut frames = golden("old");
     for offer in frames.iter_mut().filter_map(|frame| frame.message.get_mut("Offer")) {
         (offer["data_dir"], offer["clock_origin"]) = (json!(node.data_dir()), json!(0));
     }
     let (mut channel, stdin) = UnixStream::pair().expect("a socket pair");
     channel.set_read_timeout(Some(wait::DEADLINE)).expect("a timeout");
     channel.write_all(&encode(&frames)).expect("an open socket");
-    let expected = golden(release, "new");
+    let expected = golden("new");
     let mut process = node
         .command(&["run", "--handover"])
         .stdin(OwnedFd::from(stdin))
@@ -113,7 +103,7 @@ fn take_over_from(release: &str) {
     let replies = outline(std::iter::from_fn(|| read_frame(&mut channel)).take(expected.len()));
     process.kill().expect("an own process");
     process.wait().expect("an exit status");
-    assert_eq!(replies, outline(expected), "{release}");
+    assert_eq!(replies, outline(expected));
 }
 
 struct Frame {
@@ -122,19 +112,19 @@ struct Frame {
     descriptors: usize,
 }
 
-fn fixtures(release: &str) -> PathBuf {
-    repository::root().join("chaos-tests/released").join(release)
+fn fixtures() -> PathBuf {
+    repository::root().join("chaos-tests/released").join(RELEASE)
 }
 
 /// A node with the release's data, and so at its cluster level.
-fn released_node(release: &str, directory: &Path, addresses: &Addresses) -> Member {
+fn released_node(directory: &Path, addresses: &Addresses) -> Member {
     let node = Member::prepare(directory, data::NODE, addresses.base());
-    data::unpack(&fixtures(release), node.data_dir());
+    data::unpack(&fixtures(), node.data_dir());
     node
 }
 
-fn golden(release: &str, sender: &str) -> Vec<Frame> {
-    let text = fs::read_to_string(fixtures(release).join("formats/handover-protocol.txt")).expect("a golden file");
+fn golden(sender: &str) -> Vec<Frame> {
+    let text = fs::read_to_string(fixtures().join("formats/handover-protocol.txt")).expect("a golden file");
     let lines = text.lines().map(|line| line.splitn(4, ' ').collect::<Vec<_>>());
     let frames = lines.filter(|fields| fields[0] == sender).map(|fields| Frame {
         descriptors: fields[1].parse().expect("a number"),

@@ -1,5 +1,6 @@
 //! Stored data of a release: a data directory with a snapshot and a log tail, a backup, and what the release's API said of them.
 
+mod level_10;
 mod level_7;
 mod level_8;
 mod level_9;
@@ -153,6 +154,9 @@ pub fn record(into: &Path) {
     if level >= Some(9) {
         level_9::configure(&node, [tcp[1], tcp[2]]);
     }
+    if level >= Some(10) {
+        level_10::configure(&node, [tcp[1], tcp[2]]);
+    }
     let printed = node
         .guideway(&["token", "create", "jane", "--lifetime", "3650d"])
         .expect("a token");
@@ -217,7 +221,9 @@ pub fn record(into: &Path) {
     );
 }
 
-fn write(into: &Path, node: &Member, expected: &Expected) {
+/// Archives the data directory of a stopped node into a directory, as [`unpack`] reads it.
+pub(super) fn pack(node: &Member, into: &Path) {
+    std::fs::create_dir_all(into).expect("a directory");
     let mut tar = program::command("tar");
     tar.args([
         "--create",
@@ -234,6 +240,10 @@ fn write(into: &Path, node: &Member, expected: &Expected) {
             .arg(node.data_dir())
             .arg("."),
     );
+}
+
+fn write(into: &Path, node: &Member, expected: &Expected) {
+    pack(node, into);
     let backup = into.join(BACKUP).display().to_string();
     node.guideway(&["backup", "--stopped", "--to", &backup])
         .expect("a backup");

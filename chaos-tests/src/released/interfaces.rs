@@ -1,23 +1,15 @@
 //! An inventory of what a binary offers to programs, one fact a line, taken from the outside.
 //!
-//! A later binary is compatible if it has every line of a released inventory, and no new `required` line about something that
-//! the release had.
-//!
-//! A release's file has only the additions to the inventory of the release before. A requirement is the only fact that may go
-//! away, and its removal is the line `no longer required ...`.
+//! A later binary is compatible if it has every line of the last release's inventory, and no new `required` line about something
+//! that the release had.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::PathBuf;
 
 use serde_json::Value;
 
 use super::{cli, openapi, runtime};
-
-/// File of the additions in a release's directory.
-pub const FILE: &str = "interfaces.txt";
-
-/// Precedes a fact that the release before had.
-const REMOVED: &str = "no longer ";
+use crate::repository;
 
 /// Facts, sorted.
 pub type Inventory = BTreeSet<String>;
@@ -33,26 +25,20 @@ pub fn inventory() -> Inventory {
     facts
 }
 
-/// The whole inventory of the latest recorded release up to a version.
-pub fn of_version(version: &[u32]) -> Inventory {
-    let directories = super::directories().into_iter();
-    let mut facts = Inventory::new();
-    for directory in directories.take_while(|directory| super::version(directory).as_slice() <= version) {
-        let additions = std::fs::read_to_string(directory.join(FILE)).expect("an inventory");
-        apply(&mut facts, &additions);
-    }
-    facts
+/// The inventory of the last release.
+pub fn released() -> Inventory {
+    let facts = std::fs::read_to_string(file()).expect("an inventory");
+    facts.lines().map(str::to_owned).collect()
 }
 
-/// Writes the file of the binary under test into the new directory of a release, given the inventory of the release before.
-pub fn record(into: &Path, previous: &Inventory) {
-    let current = inventory();
-    assert_eq!(
-        breaks(previous, &current),
-        Vec::<String>::new(),
-        "the release is incompatible"
-    );
-    std::fs::write(into.join(FILE), additions(previous, &current)).expect("written");
+/// Replaces the last release's inventory with that of the binary under test.
+pub fn record() {
+    let lines = String::from_iter(inventory().iter().map(|fact| format!("{fact}\n")));
+    std::fs::write(file(), lines).expect("written");
+}
+
+fn file() -> PathBuf {
+    repository::root().join("chaos-tests/released/interfaces.txt")
 }
 
 /// The incompatible differences between a released inventory and the current one.
@@ -68,23 +54,6 @@ pub fn breaks(released: &Inventory, current: &Inventory) -> Vec<String> {
         }
     }
     breaks
-}
-
-fn additions(previous: &Inventory, current: &Inventory) -> String {
-    let added = current.difference(previous).map(|fact| format!("{fact}\n"));
-    let removed = previous.difference(current).map(|fact| format!("{REMOVED}{fact}\n"));
-    added.chain(removed).collect()
-}
-
-/// The inverse of [`additions`].
-fn apply(facts: &mut Inventory, additions: &str) {
-    for line in additions.lines() {
-        let has_changed = match line.strip_prefix(REMOVED) {
-            Some(fact) => fact.starts_with("required ") && facts.remove(fact),
-            None => facts.insert(line.to_owned()),
-        };
-        assert!(has_changed, "not an addition to the release before: {line}");
-    }
 }
 
 /// Adds the path and JSON type of every value in a document. A null says nothing about the type.
@@ -126,16 +95,6 @@ mod tests {
 
     fn of(facts: &[&str]) -> Inventory {
         facts.iter().map(|fact| (*fact).to_owned()).collect()
-    }
-
-    #[test]
-    fn additions_restore_the_inventory_without_a_dropped_requirement() {
-        let mut facts = of(&["command a", "required command a: --x"]);
-        let next = of(&["command a", "command b"]);
-        let file = additions(&facts, &next);
-        assert_eq!(file, "command b\nno longer required command a: --x\n");
-        apply(&mut facts, &file);
-        assert_eq!(facts, next);
     }
 
     #[test]

@@ -1,17 +1,17 @@
-//! Nodes derive their shared secrets as the releases do, or a mixed cluster would reject its own heartbeats and SYN cookies.
+//! Nodes derive their shared secrets as the last release does, or a mixed cluster would reject its own heartbeats and SYN cookies.
 
 use guideway_identity::Authority;
 use serde_json::Value;
 
 #[test]
 fn heartbeat_secret_matches_the_release() {
-    let (authority, secret) = golden("0.2.0/formats/heartbeat-secret.json");
+    let (authority, secret) = golden("0.5.0/formats/heartbeat-secret.json");
     assert_eq!(hex::encode(authority.heartbeat_secret()), secret);
 }
 
 #[test]
 fn syn_cookie_secret_matches_the_release() {
-    let (authority, secret) = golden("0.3.0/formats/syn-cookie-secret.json");
+    let (authority, secret) = golden("0.5.0/formats/syn-cookie-secret.json");
     assert_eq!(hex::encode(authority.syn_cookie_secret()), secret);
 }
 

@@ -1,5 +1,5 @@
-//! The slot layout matches the golden files of Guideway 0.2.0 and 0.3.0; see `docs/reference/compatibility.md`. The labels are the
-//! releases' names.
+//! The slot layout matches the golden files of the last release; see `docs/reference/compatibility.md`. The labels are the
+//! release's names.
 
 mod stream;
 
@@ -87,21 +87,16 @@ fn slot_layout_matches_the_release() {
     layout.extend(pairs.map(|(name, [client, endpoint])| format!("flag {name} {client:#x} {endpoint:#x}\n")));
     layout.extend(flags.map(|(name, bits)| format!("flag {name} {bits:#x}\n")));
     layout.extend(modes.map(|(name, value)| format!("mode {name} {value}\n")));
-    assert_eq!(layout, golden("0.2.0/formats/slot-layout.txt"));
-}
-
-#[test]
-fn additions_to_the_slot_layout_match_the_release() {
-    assert_eq!(additions(), golden("0.3.0/formats/slot-layout.txt"));
+    assert_eq!(layout + &records_and_cookies(), golden("0.5.0/formats/slot-layout.txt"));
 }
 
 /// Any node must accept the SYN cookies of another.
 #[test]
 fn cookie_keys_match_the_release() {
-    assert_eq!(cookie_keys(), golden("0.3.0/formats/syn-cookie-keys.txt"));
+    assert_eq!(cookie_keys(), golden("0.5.0/formats/syn-cookie-keys.txt"));
 }
 
-fn additions() -> String {
+fn records_and_cookies() -> String {
     let offsets = [
         ("mapping.client.padding", offset_of!(Flow, mapping.client.padding)),
         ("mapping.reply.padding", offset_of!(Flow, mapping.reply.padding)),
@@ -135,7 +130,7 @@ fn additions() -> String {
     layout.extend(offsets.map(|(name, offset)| format!("offset {name} {offset}\n")));
     layout.extend(flags.map(|(name, bits)| format!("flag {name} {bits:#x}\n")));
     layout.extend(cookie.map(|(name, bits)| format!("cookie {name} {bits:#x}\n")));
-    layout
+    layout + &format!("flag REQUESTED {:#x}\n", flag::REQUESTED)
 }
 
 /// A line for the last second of an epoch and one for the first of the next: the time, the epoch and its key.

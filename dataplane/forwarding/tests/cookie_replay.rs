@@ -9,7 +9,7 @@ use guideway_plan::resource::ForwardingMode;
 
 use crate::bed::frames::{IN, ip};
 use crate::bed::{Node, client, host, mode, plan, pool, socket, vip};
-use crate::released::{Release, receive};
+use crate::released::{golden, receive};
 
 /// The next sequence numbers of the client and of the endpoint, as each side knows them. They are those of the case
 /// `handshake-difference` in `src/released/stream.rs`.
@@ -75,7 +75,7 @@ fn the_reply_to_a_shifted_segment_echoes_no_timestamp() {
 fn handed_over() -> Node {
     let (node, pool) = (Node::start(2, 4096), pool(true, &[1, 1], mode(ForwardingMode::Nat)));
     node.apply(&plan(socket(true, Protocol::Tcp), pool, ClientSettings::default()));
-    receive(&node, &Release::Level9.golden("handshake-difference")["response"]);
+    receive(&node, &golden("handshake-difference")["response"]);
     node
 }
 

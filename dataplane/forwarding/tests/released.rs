@@ -1,10 +1,10 @@
 //! The program and its loader accept and produce the replication records, stream messages, slots and handover state of
-//! each release; see `docs/reference/compatibility.md`.
+//! the last release; see `docs/reference/compatibility.md`.
 //!
 //! A line of `forwarding.txt` is `CASE MESSAGE HEX`, as [`Case::capture`] got it from the release on a little-endian host.
 
-mod level_8;
-mod level_9;
+mod handovers;
+mod leases_and_mtus;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -41,12 +41,11 @@ const CASES: [Case; 4] = [
 
 /// A connection to a single writer.
 const LEASED: Case = Case {
-    release: Release::Level9,
     is_leased: true,
     ..Case::new("leased-tcp-ipv4", ForwardingMode::Nat, Protocol::Tcp, true)
 };
 
-/// The source ports of records from cluster level 8 on.
+/// The source ports of records.
 const SPREAD_PORTS: Range<u16> = 49_152..49_408;
 
 const SLOT_BYTES: usize = 184;
@@ -63,9 +62,6 @@ const CREATED: Range<usize> = 160..168;
 
 /// `ACTIVE`, `SEEN` and `CHANGED`, which depend on when the last sweep ran.
 const SWEPT_FLAGS: u32 = 0xf | 1 << 17;
-
-/// Marks an established flow whose client has sent the last data. Releases read this bit only while a flow is half-open.
-const REQUESTED: u32 = 1 << 26;
 
 // Offsets in the frame of a record over IPv4.
 const IP_HEADER: usize = 14;
@@ -119,22 +115,8 @@ fn released_flow_table_is_inherited() {
 }
 
 #[test]
-fn output_matches_level_7() {
-    assert_output_matches(Release::Level7);
-}
-
-#[test]
-fn output_matches_level_8() {
-    assert_output_matches(Release::Level8);
-}
-
-#[test]
-fn output_matches_level_9() {
-    assert_output_matches(Release::Level9);
-}
-
-fn assert_output_matches(release: Release) {
-    for case in cases().filter(|case| case.release == release) {
+fn output_matches_the_release() {
+    for case in cases() {
         assert_eq!(
             case.normalize(&case.capture()),
             case.normalize(&case.golden()),
@@ -145,43 +127,24 @@ fn assert_output_matches(release: Release) {
 
 type Messages = BTreeMap<String, Vec<u8>>;
 
-/// The releases, each at its own cluster level.
-#[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
-pub(crate) enum Release {
-    Level7,
-    Level8,
-    Level9,
-}
-
-impl Release {
-    pub(crate) fn golden(self, case: &str) -> Messages {
-        let version = match self {
-            Release::Level7 => "0.2.0",
-            Release::Level8 => "0.3.0",
-            Release::Level9 => "0.4.0",
-        };
-        let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../chaos-tests/released");
-        let text =
-            std::fs::read_to_string(format!("{directory}/{version}/formats/forwarding.txt")).expect("a golden file");
-        let lines = text
-            .lines()
-            .filter_map(|line| line.strip_prefix(case)?.trim().split_once(' '));
-        lines
-            .map(|(message, hex)| (message.to_owned(), from_hex(hex)))
-            .collect()
-    }
+pub(crate) fn golden(case: &str) -> Messages {
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../chaos-tests/released");
+    let text = std::fs::read_to_string(format!("{directory}/0.5.0/formats/forwarding.txt")).expect("a golden file");
+    let lines = text
+        .lines()
+        .filter_map(|line| line.strip_prefix(case)?.trim().split_once(' '));
+    lines
+        .map(|(message, hex)| (message.to_owned(), from_hex(hex)))
+        .collect()
 }
 
 fn cases() -> impl Iterator<Item = Case> {
-    let releases = [Release::Level7, Release::Level8, Release::Level9].into_iter();
-    let of_all_releases = releases.flat_map(|release| CASES.map(|case| Case { release, ..case }));
-    of_all_releases.chain([LEASED])
+    CASES.into_iter().chain([LEASED])
 }
 
 /// One flow through node 1.
 #[derive(Clone, Copy, Debug)]
 struct Case {
-    release: Release,
     name: &'static str,
     mode: ForwardingMode,
     protocol: Protocol,
@@ -192,7 +155,6 @@ struct Case {
 impl Case {
     const fn new(name: &'static str, mode: ForwardingMode, protocol: Protocol, is_ipv4: bool) -> Case {
         Case {
-            release: Release::Level7,
             name,
             mode,
             protocol,
@@ -202,7 +164,7 @@ impl Case {
     }
 
     fn golden(self) -> Messages {
-        self.release.golden(self.name)
+        golden(self.name)
     }
 
     fn plan(self) -> Plan {
@@ -212,12 +174,8 @@ impl Case {
 
     fn start(self, number: u8) -> Node {
         let node = Node::start(number, 4096);
-        if self.release >= Release::Level8 {
-            node.forwarder.spread_records();
-        }
-        if self.release >= Release::Level9 {
-            node.forwarder.share_path_mtus();
-        }
+        node.forwarder.spread_records();
+        node.forwarder.share_path_mtus();
         self.serve(&node);
         node
     }
@@ -277,7 +235,7 @@ impl Case {
     /// Opens and closes the flow, and returns the messages of both nodes.
     fn capture(self) -> Messages {
         let [first, second] = [1, 2].map(|number| self.start(number));
-        let request = || released_request(&second);
+        let request = || next_request(&second);
         let answer = |request: &[u8]| first.forwarder.answer(request).expect("a response");
         let first_request = request();
         let empty_response = answer(&first_request);
@@ -337,7 +295,7 @@ impl Case {
         let clear_slot = |slot: &[u8]| {
             let mut slot = slot.to_vec();
             clear_mapping(&mut slot);
-            let flags = bytemuck::pod_read_unaligned::<u32>(&slot[FLAGS]) & !(SWEPT_FLAGS | REQUESTED);
+            let flags = bytemuck::pod_read_unaligned::<u32>(&slot[FLAGS]) & !SWEPT_FLAGS;
             slot[FLAGS].copy_from_slice(&flags.to_le_bytes());
             for time in [SEEN, CONNECT_US, CREATED] {
                 slot[time].fill(0);
@@ -345,11 +303,9 @@ impl Case {
             slot
         };
         clear_mapping(&mut record[MAPPING..]);
-        if self.release >= Release::Level8 {
-            let (from, _) = ends(&record).expect("UDP");
-            assert!(SPREAD_PORTS.contains(&from.port()), "{from}");
-            record[SOURCE_PORT].fill(0);
-        }
+        let (from, _) = ends(&record).expect("UDP");
+        assert!(SPREAD_PORTS.contains(&from.port()), "{from}");
+        record[SOURCE_PORT].fill(0);
         let responses = ["empty-response", "snapshot", "deletion"].map(|name| {
             let (mut header, flows) = decode(&messages[name]);
             assert_eq!(flows.len() % SLOT_BYTES, 0);
@@ -395,8 +351,14 @@ struct Status {
     addresses: Vec<IpAddr>,
 }
 
+/// The prefix of a response without failed Auto listeners and without connections: these two lists, whether it begins a snapshot between
+/// them, the cursor, and whether there is more.
+type Proxied = (Vec<()>, bool, Vec<()>, (u64, u64, Option<()>), bool);
+
 /// The header of a response, and the flows that follow it.
 fn decode(response: &[u8]) -> (Header, &[u8]) {
+    let extended = response.strip_prefix(&[4]).expect("the prefix of version 4");
+    let (_, response) = postcard::take_from_bytes::<Proxied>(extended).expect("proxied connections");
     let body = response.strip_prefix(&[1]).expect("stream version 1");
     postcard::take_from_bytes(body).expect("a header")
 }
@@ -421,18 +383,15 @@ fn flow_table(slot: &[u8]) -> OwnedFd {
 /// Gives node 2 a response from node 1; returns the request that it answers.
 pub(crate) fn receive(node: &Node, response: &[u8]) -> Vec<u8> {
     let next = || node.forwarder.pull(NodeId(1)).expect("a loaded program");
-    let request = released_request(node);
+    let request = next_request(node);
     // On a busy machine, the node repeats its request to learn the peer's clock.
-    while node.forwarder.receive(&next(), Some(response)) && released_request(node) == request {}
+    while node.forwarder.receive(&next(), Some(response)) && next_request(node) == request {}
     request
 }
 
-/// Node 2's next request to node 1, as a release reads it: without the block in the place of a flow, which asks for proxied connections.
-fn released_request(node: &Node) -> Vec<u8> {
-    let mut request = node.forwarder.pull(NodeId(1)).expect("a loaded program").request;
-    let block = request.split_off(request.len() - SLOT_BYTES);
-    assert_eq!(block[0], 4, "the version of the prefix that it asks for");
-    request
+/// Node 2's next request to node 1.
+fn next_request(node: &Node) -> Vec<u8> {
+    node.forwarder.pull(NodeId(1)).expect("a loaded program").request
 }
 
 fn from_hex(text: &str) -> Vec<u8> {

@@ -1,17 +1,15 @@
-//! Heartbeats and the handover state keep the formats of each release; see `docs/reference/compatibility.md`.
+//! Heartbeats and the handover state keep the formats of the last release; see `docs/reference/compatibility.md`.
 
 use guideway_vip::HandoverState;
 use guideway_vip::core::Heartbeat;
 use guideway_vip::wire::HeartbeatKey;
 use serde_json::Value;
 
-const RELEASES: [&str; 2] = ["0.2.0", "0.3.0"];
-
 /// Each line is a datagram in hexadecimal, then its content in JSON.
 #[test]
 fn heartbeats_match_the_release() {
     let key = HeartbeatKey::new(b"golden");
-    let golden = RELEASES.map(|release| golden(release, "heartbeats.txt")).concat();
+    let golden = golden("heartbeats.txt");
     assert_eq!(golden.lines().count(), 4);
     for line in golden.lines() {
         let (hex, json) = line.split_once(' ').expect("two fields");
@@ -23,17 +21,17 @@ fn heartbeats_match_the_release() {
 
 #[test]
 fn handover_state_matches_the_release() {
-    for release in RELEASES {
-        let json = golden(release, "handover-addresses.json");
+    for file in ["handover-addresses.json", "handover-hooks.json"] {
+        let json = golden(file);
         let state: HandoverState = serde_json::from_str(&json).expect("a handover state");
         let expected: Value = serde_json::from_str(&json).expect("JSON");
-        assert_eq!(serde_json::to_value(state).expect("JSON"), expected, "{release}");
+        assert_eq!(serde_json::to_value(state).expect("JSON"), expected, "{file}");
     }
 }
 
-fn golden(release: &str, name: &str) -> String {
+fn golden(name: &str) -> String {
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../chaos-tests/released");
-    std::fs::read_to_string(format!("{directory}/{release}/formats/{name}")).expect("a golden file")
+    std::fs::read_to_string(format!("{directory}/0.5.0/formats/{name}")).expect("a golden file")
 }
 
 fn from_hex(text: &str) -> Vec<u8> {

@@ -1,4 +1,4 @@
-//! The peer RPCs that are new or changed in Guideway 0.3.0 and 0.4.0 match their golden files; see `docs/reference/compatibility.md`.
+//! The peer RPCs match the golden file of the last release; see `docs/reference/compatibility.md`.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -9,12 +9,8 @@ use super::{RpcRequest, RpcResponse, encode};
 /// Each line is `request` or `response`, then the message.
 #[test]
 fn messages_match_the_release() {
-    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../chaos-tests/released");
-    let read = |release| std::fs::read_to_string(format!("{directory}/{release}/formats/peer-rpc.txt"));
-    let golden = ["0.3.0", "0.4.0"]
-        .map(|release| read(release).expect("a golden file"))
-        .concat();
-    assert_eq!(golden.lines().count(), 30);
+    let golden = include_str!("../../../chaos-tests/released/0.5.0/formats/peer-rpc.txt");
+    assert_eq!(golden.lines().count(), 34);
     for line in golden.lines() {
         match line.split_once(' ') {
             Some(("request", json)) => assert_round_trip::<RpcRequest>(json),

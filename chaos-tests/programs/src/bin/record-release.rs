@@ -1,15 +1,27 @@
-//! Records the fixtures of a release: `GUIDEWAY_BINARY=BINARY record-release DIRECTORY`. See docs/development/api.md.
+//! Records the fixtures of a release with the binary in `GUIDEWAY_BINARY`. See docs/development/api.md.
 #![forbid(unsafe_code)]
 
-use std::path::PathBuf;
+use std::path::Path;
 
-use guideway_chaos_tests::released::{self, data, interfaces};
+use guideway_chaos_tests::released::{data, interfaces, logs};
+
+const USAGE: &str =
+    "usage: record-release interfaces | data DIRECTORY | cluster DIRECTORY | finalized DIRECTORY EARLIER_RELEASE";
 
 fn main() {
-    let directory = std::env::args_os().nth(1).map(PathBuf::from);
-    let directory = directory.expect("usage: GUIDEWAY_BINARY=BINARY record-release DIRECTORY");
-    let previous = interfaces::of_version(&released::version(&directory));
-    std::fs::create_dir(&directory).expect("the directory must be new: fixtures of a release never change");
-    interfaces::record(&directory, &previous);
-    data::record(&directory);
+    let arguments = Vec::from_iter(std::env::args().skip(1));
+    match Vec::from_iter(arguments.iter().map(String::as_str))[..] {
+        ["interfaces"] => interfaces::record(),
+        ["data", directory] => data::record(create(directory)),
+        ["cluster", directory] => logs::record_cluster(create(directory)),
+        ["finalized", directory, earlier] => logs::record_finalized(create(directory), Path::new(earlier)),
+        _ => panic!("{USAGE}"),
+    }
+}
+
+fn create(directory: &str) -> &Path {
+    let directory = Path::new(directory);
+    assert!(!directory.exists(), "the fixtures of a release never change");
+    std::fs::create_dir_all(directory).expect("a directory");
+    directory
 }

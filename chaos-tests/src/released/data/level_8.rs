@@ -51,7 +51,7 @@ fn finish_rebalance(node: &Member) {
     });
 }
 
-fn object(kind: &str, name: &str, spec: Value) -> Value {
+pub(super) fn object(kind: &str, name: &str, spec: Value) -> Value {
     let mut object = json!({"apiVersion": "guideway.dev/v1alpha1", "kind": kind, "metadata": {"name": name}});
     object["spec"] = spec;
     object

@@ -1,28 +1,27 @@
-//! The responses that Guideway 0.3.0 added to the replication stream: the prefixes of versions 2 and 3, and flows that the proxy has
-//! handed over. `tests/released/level_8.rs` gives the same golden responses to the real program. Version 0.4.0 added the
-//! difference between the handshakes to the ID of such a flow.
+//! The replication stream's responses with each prefix, and with flows that the proxy has handed over, match those of the last release.
+//! `tests/released/handovers.rs` gives the same golden responses to the real program.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_accounting::handover::quic::QuicPath;
-use guideway_accounting::handover::{Connection, HelloLabels, SessionLabels, SocketState};
+use guideway_accounting::handover::{Connection, HelloLabels, ProxiedConnection, SessionLabels, SocketState};
 use guideway_plan::node::{BindAddress, Protocol, SocketKey};
 use guideway_plan::pin::PoolNumber;
 use guideway_plan::plan::{ListenerName, Why};
 use guideway_plan::session::LocalSessionId;
 
 use crate::abi::{Flow, Mapping, flag};
-use crate::stream::{self, Cursor, Header, Labels, Status};
+use crate::connections::SharedList;
+use crate::stream::{self, Cursor, Header, Labels, Proxied, Status};
 use crate::{offsets, quic};
 
 const NOW: i64 = 1 << 40;
 
 #[test]
 fn responses_match_the_release() {
-    let golden = ["0.3.0", "0.4.0"].map(|release| super::golden(&format!("{release}/formats/forwarding.txt")));
-    let golden = golden.concat();
+    let golden = super::golden("0.5.0/formats/forwarding.txt");
     for response in responses() {
         let prefix = format!("{} response ", response.case);
         let hex = golden
@@ -32,13 +31,35 @@ fn responses_match_the_release() {
         let byte = |offset| u8::from_str_radix(&hex[offset..][..2], 16).expect("hexadecimal digits");
         let bytes: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
         assert_eq!(response.encode(), bytes, "{}", response.case);
-        let (labels, rest) = stream::split_labels(&bytes).expect("labels");
+        let (_, rest) = stream::split_proxied(&bytes).expect("connections");
+        let (labels, rest) = stream::split_labels(rest).expect("labels");
         let (header, flows) = stream::decode_response(rest).expect("a response");
         assert_eq!(
             (labels, header.status, flows),
             (response.labels, response.status, response.flows)
         );
     }
+}
+
+/// The upgrade section `proxied-connections`.
+#[test]
+fn exported_connections_match_the_release() {
+    let hex = String::from_iter(connections().lock().export().iter().map(|byte| format!("{byte:02x}")));
+    assert_eq!(hex + "\n", super::golden("0.5.0/formats/proxied-connections.txt"));
+}
+
+/// One proxied connection on a floating address.
+fn connections() -> SharedList {
+    let (list, labels) = (SharedList::new(7), connection().labels);
+    list.lock().floating = [host(100, 0).ip()].into();
+    list.lock().apply(&ProxiedConnection {
+        client: ([10, 0, 0, 2], 30_002).into(),
+        local: host(100, 5000),
+        listener: labels.listener,
+        route: labels.route,
+        is_open: true,
+    });
+    list
 }
 
 struct Response {
@@ -62,11 +83,15 @@ impl Response {
             has_more: false,
         };
         let response = stream::with_auto(stream::encode(&header, &self.flows), [&self.status]);
-        stream::with_labels(response, &self.labels)
+        let proxied = Proxied {
+            auto_failed: self.status.auto_nat.clone(),
+            connections: connections().lock().read(None),
+        };
+        stream::with_proxied(stream::with_labels(response, &self.labels), Some(proxied))
     }
 }
 
-/// From node 1 of `tests/bed.rs`: with both prefixes, with that of version 2, and twice with neither.
+/// From node 1 of `tests/bed.rs`: with labels and Auto listeners, with the latter, and twice with neither.
 fn responses() -> [Response; 4] {
     let plain = Status {
         is_running: true,

@@ -1,6 +1,6 @@
 //! Checks the field table against the schemas.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 
@@ -44,65 +44,44 @@ fn table_lists_exactly_the_schema_fields() {
     assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
-/// The cluster level of the first release whose schemas have each field, as `Kind.path`, and each value, as `Kind.path = "value"`.
-fn released_levels() -> BTreeMap<String, u32> {
-    macro_rules! interfaces {
-        ($version:literal) => {
-            include_str!(concat!(
-                "../../../../chaos-tests/released/",
-                $version,
-                "/interfaces.txt"
-            ))
-        };
+/// The fields of the last release's schemas, as `Kind.path`, and their values, as `Kind.path = "value"`.
+fn released_fields() -> BTreeSet<String> {
+    let interfaces = include_str!("../../../../chaos-tests/released/interfaces.txt");
+    let mut fields = BTreeSet::new();
+    for line in interfaces.lines().filter(|line| line.starts_with("schema ")) {
+        let (name, value) = line.split_once(" = ").unzip();
+        let name = name.unwrap_or(line).rsplit('/').next().unwrap_or_default();
+        let name = name.split(':').next().unwrap_or_default().trim_end_matches("[]");
+        fields.insert(value.map_or_else(|| name.to_owned(), |value| format!("{name} = {value}")));
     }
-    let mut levels = BTreeMap::new();
-    for (interfaces, level) in [
-        (interfaces!("0.1.0"), 6),
-        (interfaces!("0.2.0"), 7),
-        (interfaces!("0.3.0"), 8),
-        (interfaces!("0.4.0"), 9),
-    ] {
-        for line in interfaces.lines().filter(|line| line.starts_with("schema ")) {
-            let (name, value) = line.split_once(" = ").unzip();
-            let name = name.unwrap_or(line).rsplit('/').next().unwrap_or_default();
-            let name = name.split(':').next().unwrap_or_default().trim_end_matches("[]");
-            let key = value.map_or_else(|| name.to_owned(), |value| format!("{name} = {value}"));
-            levels.entry(key).or_insert(level);
-        }
-    }
-    levels
+    fields
 }
 
-/// An older node drops a field that it does not know, and cannot decode an unknown value.
+/// A node of the last release drops a field that it does not know, and cannot decode an unknown value.
 #[test]
-fn each_field_and_value_has_the_level_of_its_first_release() {
-    const UNRELEASED: u32 = 10;
-    let (released, mut problems) = (released_levels(), Vec::new());
-    for kind in Kind::all() {
+fn exactly_the_unreleased_fields_and_values_need_the_current_level() {
+    const UNRELEASED: u32 = 11;
+    let (released, mut problems) = (released_fields(), Vec::new());
+    for kind in Kind::all().filter(|kind| kind.level() < UNRELEASED) {
         let rows = Vec::from_iter(entries(groups(kind)));
-        for field in page::fields(kind)
-            .iter()
-            .filter(|field| !field.path.starts_with("metadata"))
-        {
+        for field in page::fields(kind) {
             let covers = |path: &str| {
                 let rest = field.path.strip_prefix(path);
                 rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
             };
             let covering = Vec::from_iter(rows.iter().filter(|(path, _)| covers(path)).map(|(_, row)| row));
-            let level = covering.iter().map(|row| row.level).fold(kind.level(), u32::max);
             let name = format!("{}.{}", kind.info().name, field.path);
-            let first = |key: &String| released.get(key).copied().unwrap_or(UNRELEASED);
-            if level != first(&name) && (field.is_leaf || first(&name) == UNRELEASED) {
-                problems.push(format!("{name}: its row needs level {}, not {level}", first(&name)));
+            let is_declared = covering.iter().any(|row| row.level == UNRELEASED);
+            if field.is_leaf && !field.path.starts_with("metadata") && is_declared == released.contains(&name) {
+                problems.push(format!(
+                    "{name}: its row needs `since` if, and only if, the field is unreleased"
+                ));
             }
-            for value in field.values() {
+            for value in field.values().iter().filter(|_| !is_declared) {
                 let key = format!("{name} = {value:?}");
-                let declared = covering
-                    .iter()
-                    .flat_map(|row| row.values)
-                    .find(|(one, _)| *one == value);
-                if declared.map_or(level, |(_, level)| *level) != first(&key) {
-                    problems.push(format!("{key}: give it level {} with `values`", first(&key)));
+                let mut declared = covering.iter().flat_map(|row| row.values);
+                if declared.any(|entry| *entry == (value.as_str(), UNRELEASED)) == released.contains(&key) {
+                    problems.push(format!("{key}: list it in `values` if, and only if, it is unreleased"));
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! Reports match the golden file of Guideway 0.3.0, which has [`report`] in hexadecimal; see `docs/reference/compatibility.md`.
+//! Reports match the golden file of the last release, which has [`report`] in hexadecimal; see `docs/reference/compatibility.md`.
 
 use guideway_plan::NodeId;
 use guideway_plan::meta::Uid;
@@ -9,7 +9,7 @@ use crate::core::cluster_limits::{ALL_CLIENTS, LimitKey, Report, Usage};
 
 #[test]
 fn report_matches_the_release() {
-    let hex = include_str!("../../../../../chaos-tests/released/0.3.0/formats/cluster-limits.txt").trim_end();
+    let hex = include_str!("../../../../../chaos-tests/released/0.5.0/formats/cluster-limits.txt").trim_end();
     let byte = |offset| u8::from_str_radix(&hex[offset..][..2], 16).expect("hexadecimal digits");
     let golden: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
     assert_eq!(Report::decode(&golden), Some(report()));

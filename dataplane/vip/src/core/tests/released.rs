@@ -1,4 +1,4 @@
-//! Routed heartbeats match the golden file of Guideway 0.3.0, and those of a node with a leader that of 0.4.0; see
+//! Routed heartbeats, and those of a node with a leader, match the golden files of the last release; see
 //! `docs/reference/compatibility.md`. `tests/released.rs` has the public formats.
 
 use crate::core::Heartbeat;
@@ -7,7 +7,7 @@ use crate::wire::{HeartbeatKey, Scope};
 /// Each line is a datagram in hexadecimal, then its content in JSON.
 #[test]
 fn routed_heartbeats_match_the_release() {
-    let golden = include_str!("../../../../../chaos-tests/released/0.3.0/formats/routed-heartbeats.txt");
+    let golden = include_str!("../../../../../chaos-tests/released/0.5.0/formats/routed-heartbeats.txt");
     assert_eq!(golden.lines().count(), 2);
     let key = HeartbeatKey::new(b"golden");
     for line in golden.lines() {
@@ -28,7 +28,7 @@ fn routed_heartbeats_match_the_release() {
 /// A line for each scope, in the same format.
 #[test]
 fn heartbeats_with_a_leader_match_the_release() {
-    let golden = include_str!("../../../../../chaos-tests/released/0.4.0/formats/leader-heartbeats.txt");
+    let golden = include_str!("../../../../../chaos-tests/released/0.5.0/formats/leader-heartbeats.txt");
     assert_eq!(golden.lines().count(), 2);
     let key = HeartbeatKey::new(b"golden");
     for (line, scope) in golden.lines().zip([Scope::Link, Scope::Routed]) {

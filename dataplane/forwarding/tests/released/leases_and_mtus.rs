@@ -1,16 +1,15 @@
-//! The messages that Guideway 0.4.0 added: flows that need a lease, and records of path MTUs.
+//! Flows that need a lease, and records of path MTUs.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::{AUTHENTICATED, CASES, Case, LEASED, MAC, MAPPING, Messages, Release, receive};
+use super::{AUTHENTICATED, CASES, Case, LEASED, MAC, MAPPING, Messages, receive};
 use crate::bed::frames::{IN, ends, tcp};
 use crate::bed::{DROP, REDIRECT, client, host, until, vip};
 use crate::packets::{connect, too_big};
 
 /// Its client's path MTU is 1 300 bytes.
 const PATH_MTU: Case = Case {
-    release: Release::Level9,
     name: "path-mtu",
     ..CASES[0]
 };
@@ -58,7 +57,7 @@ fn path_mtu_record_matches_the_release() {
 /// The response of node 1 with one connection, and its record after an ICMP error about that.
 fn capture_path_mtu() -> Messages {
     let [first, second] = [1, 2].map(|number| PATH_MTU.start(number));
-    let request = super::released_request(&second);
+    let request = super::next_request(&second);
     first.pull_from(&second);
     let (client, vip) = (client(true, 1), vip(true));
     connect(&first, client, vip);

@@ -1,5 +1,5 @@
-//! The messages that Guideway 0.3.0 added. `src/released/stream.rs` describes the responses of the cases `handed-over`, `auto` and
-//! `quic`; that of `cookie` has a connection that began with a SYN cookie. The other messages are that release's reactions.
+//! Handed-over flows, SYN cookies and record keys. `src/released/stream.rs` describes the responses of the cases `handed-over`, `auto` and
+//! `quic`; that of `cookie` has a connection that began with a SYN cookie. The other messages are the release's reactions.
 
 use std::net::SocketAddr;
 
@@ -9,7 +9,7 @@ use guideway_plan::plan::ClientSettings;
 use guideway_plan::resource::ForwardingMode;
 use guideway_plan::session::{LocalSessionId, SessionRow};
 
-use super::{AUTHENTICATED, MAC, Messages, Release, SLOT_BYTES, Status, decode, flow_table, receive};
+use super::{AUTHENTICATED, MAC, Messages, SLOT_BYTES, Status, decode, flow_table, golden, receive};
 use crate::bed::frames::ends;
 use crate::bed::{Node, host, mode, plan, pool, socket, until};
 
@@ -99,10 +99,6 @@ fn released_keys_are_inherited() {
 fn peer_probe_matches_the_release() {
     let golden = golden("keys");
     assert_eq!(probe(&inherit_keys(&golden["section"])), golden["probe"]);
-}
-
-fn golden(case: &str) -> Messages {
-    Release::Level8.golden(case)
 }
 
 fn serve(node: Node, protocol: Protocol) -> Node {
