@@ -194,11 +194,6 @@ impl AuditLog {
         Ok(Box::new(move |request| slot.write(Record::of_admin_request(&request))))
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `admit_admin_request`")]
-    pub async fn admit_errand(&self) -> Result<Box<dyn FnOnce(AdminRequest) + Send>, String> {
-        self.admit_admin_request().await
-    }
 
     /// Logs that this node has rolled back a revision that was not confirmed. `failure` says why that was not done in full.
     pub async fn log_rollback(&self, revision: u64, index: u64, failure: Option<String>) {

@@ -25,9 +25,6 @@ mod traces;
 mod traffic;
 mod user_events;
 
-#[doc(hidden)]
-#[deprecated(note = "use `AuditPosition`")]
-pub use self::audit::AuditPosition as AuditPlace;
 pub use self::audit::{AuditLine, AuditLogs, AuditPage, AuditPosition, AuditQuery, AuditTest, FoundAuditLines};
 pub use self::diagnostics::{DiagnosticFiles, NodeDiagnostics};
 pub use self::probes::{FoundProbes, Probes};
@@ -38,12 +35,6 @@ pub use self::sessions::{
 pub use self::staleness::Staleness;
 pub use self::traces::TraceResponse;
 pub use self::traffic::{FoundClosed, FoundStats};
-#[doc(hidden)]
-#[deprecated(note = "use `FoundUserEvents`")]
-pub use self::user_events::FoundUserEvents as FoundDeeds;
-#[doc(hidden)]
-#[deprecated(note = "use `UserEvents`")]
-pub use self::user_events::UserEvents as Deeds;
 pub use self::user_events::{FoundUserEvents, UserEvents};
 
 /// The cluster as one node sees it.

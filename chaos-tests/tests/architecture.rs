@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use guideway_chaos_tests::repository::{self, Graph};
 
 /// Our crates that each of our crates may need directly.
-const MAY_SEE: [(&str, &[&str]); 42] = [
+const MAY_SEE: [(&str, &[&str]); 40] = [
     ("metrics", &[]),
     ("maglev", &[]),
     ("resources", &["maglev"]),
@@ -31,7 +31,6 @@ const MAY_SEE: [(&str, &[&str]); 42] = [
     ("https", &["model", "x509"]),
     ("acme", &["https", "model"]),
     ("import", &["plan"]),
-    ("haproxy", &["import"]),
     ("duties", &["model"]),
     ("oidc", &["https", "model"]),
     ("api", &["expose", "identity", "metrics", "model", "oidc"]),
@@ -111,37 +110,6 @@ const MAY_SEE: [(&str, &[&str]); 42] = [
     ("programs", &["chaos-tests"]),
     ("mutant", &["model", "node"]),
     (
-        "released-api",
-        &[
-            "accounting",
-            "acme",
-            "admin",
-            "api",
-            "cli",
-            "client",
-            "config",
-            "consensus",
-            "dataplane",
-            "demo",
-            "duties",
-            "forwarding",
-            "haproxy",
-            "health",
-            "host-check",
-            "identity",
-            "import",
-            "kubernetes",
-            "maglev",
-            "model",
-            "netlink",
-            "node",
-            "oidc",
-            "system",
-            "vip",
-            "x509",
-        ],
-    ),
-    (
         "fuzz",
         &["api", "consensus", "dataplane", "health", "import", "model", "vip"],
     ),
@@ -193,7 +161,7 @@ const LAYERS: [(&str, &str); 9] = [
     ),
     (
         "node",
-        "fixture parts system data_path telemetry rpc controllers lifecycle compat cli",
+        "fixture parts system data_path telemetry rpc controllers lifecycle cli",
     ),
 ];
 

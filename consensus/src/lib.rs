@@ -48,27 +48,12 @@ pub use crate::backup::offline::Stopped;
 pub use crate::backup::recover::{Loss, LostMember, RecoverError};
 pub use crate::backup::restore::{RestoreError, Restoring, restore};
 pub use crate::backup::{Backup, BackupError, BackupHeader, backup};
-#[doc(hidden)]
-#[deprecated(note = "use `AdminAuditSink`")]
-pub use crate::config::audit::AdminAuditSink as Ledger;
-#[doc(hidden)]
-#[deprecated(note = "use `WriteAuditRecord`")]
-pub use crate::config::audit::WriteAuditRecord as WriteErrand;
-#[doc(hidden)]
-#[deprecated(note = "use `no_audit_sink`")]
-pub use crate::config::audit::no_audit_sink as no_ledger;
 pub use crate::config::audit::{AdminAuditSink, WriteAuditRecord, no_audit_sink};
 pub use crate::config::error::StartError;
 pub use crate::config::{Config, Entries, Tuning, as_written};
 pub use crate::identity::credentials::keyring::Keyring;
 pub use crate::identity::credentials::{Credentials, CredentialsError, Names, NodeCertificate};
 pub use crate::identity::encryption::Sealing;
-#[doc(hidden)]
-#[deprecated(note = "use `IdentitySummary`")]
-pub use crate::identity::summary::IdentitySummary as ShownIdentity;
-#[doc(hidden)]
-#[deprecated(note = "use `identity_summary`")]
-pub use crate::identity::summary::identity_summary as shown_identity;
 pub use crate::identity::summary::{IdentitySummary, identity_summary};
 pub use crate::membership::MembershipError;
 pub use crate::membership::finalize::{FinalizeError, Finalized};
@@ -85,15 +70,6 @@ pub use crate::raft::status::{Status, StoreHealth};
 pub use crate::runtime::metrics::{QueuedRequest, describe as describe_metrics};
 pub use crate::server::Consensus;
 pub use crate::server::join_tokens::InviteError;
-#[doc(hidden)]
-#[deprecated(note = "use `LocalClient`")]
-pub use crate::server::local_client::LocalClient as Beside;
-#[doc(hidden)]
-#[deprecated(note = "use `LocalClientError`")]
-pub use crate::server::local_client::LocalClientError as BesideError;
 pub use crate::server::local_client::{LocalClient, LocalClientError};
 pub use crate::server::rpc::PeerRpcError;
-#[doc(hidden)]
-#[deprecated(note = "use `PeerRpcError`")]
-pub use crate::server::rpc::PeerRpcError as AskError;
 pub use crate::server::upgrade::Suspended;

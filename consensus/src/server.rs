@@ -243,7 +243,6 @@ impl Consensus {
     }
 
     /// Whether the leader's heartbeats are overdue. That is so long before [`LeaderContact::Lost`], and during every election.
-    #[doc(hidden)]
     pub fn is_leader_overdue(&self) -> bool {
         leader_contact::is_overdue(&self.node.context)
     }
@@ -264,11 +263,6 @@ impl Consensus {
         self.node.components.rpc.call_peer(node, request, timeout).await
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `call_peer`")]
-    pub async fn ask(&self, node: NodeId, request: Bytes, timeout: Duration) -> Result<Bytes, PeerRpcError> {
-        self.call_peer(node, request, timeout).await
-    }
 
     /// Transfers leadership to the most up-to-date live voter, preferring one that is not draining, and returns it once
     /// it is the leader. A draining node never transfers to another draining node.
@@ -292,7 +286,6 @@ impl Consensus {
     }
 
     /// Like [`Consensus::fault_of_peer`], for a member that is known to run, such as by its failover heartbeats.
-    #[doc(hidden)]
     pub fn fault_of_running_peer(&self, node: NodeId) -> Option<HostFault> {
         faults::of_peer(&self.node.context, node, true)
     }

@@ -9,7 +9,6 @@ pub mod client_hello;
 pub mod client_limits;
 pub mod close_reason;
 pub mod cluster_limits;
-mod compat;
 pub mod desired_pins;
 pub mod drops;
 pub mod ejection;
@@ -40,5 +39,3 @@ pub mod time;
 pub mod wheel;
 
 pub use self::close_reason::CloseReason;
-#[doc(hidden)]
-pub use self::compat::*;

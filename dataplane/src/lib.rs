@@ -103,9 +103,6 @@ pub use crate::io::host;
 
 pub use crate::config::error::StartError;
 pub use crate::config::{AccessLogConfig, AccessLogSink, AccessLogTarget, Config, Driver};
-#[doc(hidden)]
-#[deprecated(note = "use `DataPlaneStats`")]
-pub use crate::control::plane::DataPlaneStats as Figures;
 pub use crate::control::plane::{Answer, DataPlane, DataPlaneStats, Observer, ShutdownReport};
 pub use crate::control::plane::{ClusterLimits, ExternalReporter, LeaseTable};
 pub use crate::core::close_reason::CloseReason;
@@ -118,9 +115,6 @@ pub use crate::state::flows::replicas::stream::{ReplicationBatch, ReplicationCur
 pub use crate::telemetry::ejections::flows::FlowOutcome;
 pub use crate::udp::probe::DatagramProbe;
 
-#[doc(hidden)]
-#[deprecated(note = "use `SessionEventBatch`")]
-pub use guideway_accounting::SessionEventBatch as Watched;
 pub use guideway_accounting::{
     ExternalEvent, ExternalSession, ExternalSessions, IdleSession, SessionEvent, SessionEventBatch, SessionWatch,
     Tracer,

@@ -61,7 +61,6 @@
 #![forbid(unsafe_code)]
 
 pub mod cli;
-mod compat;
 mod controllers;
 mod data_path;
 #[cfg(test)]
@@ -71,27 +70,3 @@ pub mod parts;
 mod rpc;
 mod system;
 mod telemetry;
-
-#[doc(hidden)]
-#[expect(deprecated, reason = "the released path must stay reachable")]
-pub use self::compat::node;
-
-/// The command line's client of the REST API.
-pub mod client {
-    pub use guideway_client::{Access, AccessError, Client, RequestError};
-}
-
-/// The TOML configuration file, parsed once into validated types.
-pub mod config {
-    #[doc(hidden)]
-    #[deprecated(note = "use `FieldError`")]
-    pub use guideway_config::FieldError as Fault;
-    #[doc(hidden)]
-    #[deprecated(note = "use `FieldErrors`")]
-    pub use guideway_config::FieldErrors as Faults;
-    pub use guideway_config::{
-        AccessLog, AccessLogTarget, Acme, Audit, AuditTarget, BackupSchedule, BgpDaemon, Config, Data, Dns, Effective,
-        Failover, FieldError, FieldErrors, Hooks, LoadError, Log, LogFormat, Raft, Store, Syslog, SyslogCollector,
-        SyslogTransport, explain,
-    };
-}

@@ -94,11 +94,8 @@ pub enum CloseReason {
 }
 
 impl CloseReason {
-    /// The reasons of version 0.2.0, which released this array's length. [`CloseReason::VARIANTS`] has all.
-    pub const ALL: [CloseReason; 39] = *CloseReason::VARIANTS.first_chunk().expect("reasons are only added");
-
     /// All reasons, in declaration order.
-    pub const VARIANTS: &[CloseReason] = &[
+    pub const ALL: &[CloseReason] = &[
         CloseReason::ClientFin,
         CloseReason::BackendFin,
         CloseReason::ClientRst,
@@ -191,13 +188,8 @@ impl CloseReason {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `as_str`")]
-    pub const fn word(self) -> &'static str {
-        self.as_str()
-    }
 
-    /// Position in [`CloseReason::VARIANTS`].
+    /// Position in [`CloseReason::ALL`].
     pub const fn index(self) -> usize {
         self as usize
     }
@@ -215,10 +207,10 @@ mod tests {
 
     #[test]
     fn reason_indexes_and_labels_are_unique() {
-        for (index, reason) in CloseReason::VARIANTS.iter().enumerate() {
+        for (index, reason) in CloseReason::ALL.iter().enumerate() {
             assert_eq!(reason.index(), index);
         }
-        let words: std::collections::BTreeSet<_> = CloseReason::VARIANTS.iter().map(|reason| reason.as_str()).collect();
-        assert_eq!(words.len(), CloseReason::VARIANTS.len());
+        let words: std::collections::BTreeSet<_> = CloseReason::ALL.iter().map(|reason| reason.as_str()).collect();
+        assert_eq!(words.len(), CloseReason::ALL.len());
     }
 }

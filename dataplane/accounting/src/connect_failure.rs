@@ -50,11 +50,6 @@ impl ConnectFailure {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `as_str`")]
-    pub const fn word(self) -> &'static str {
-        self.as_str()
-    }
 
     /// Whether the endpoint is at fault, rather than this node or a policy.
     pub const fn is_of_endpoint(self) -> bool {

@@ -39,7 +39,7 @@ use crate::traffic::{TrafficCounters, TrafficRegistry, now};
 /// Samples kept for a histogram between two flushes; a full one is flushed at once.
 const SAMPLES: usize = 128;
 
-const REASONS: usize = CloseReason::VARIANTS.len();
+const REASONS: usize = CloseReason::ALL.len();
 const FAILURES: usize = ConnectFailure::ALL.len();
 
 /// A session's listener and route, for metric labels and the access log.

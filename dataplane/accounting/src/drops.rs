@@ -63,11 +63,8 @@ pub enum DropReason {
 }
 
 impl DropReason {
-    /// The reasons of version 0.2.0, which released this array's length. [`DropReason::VARIANTS`] has all.
-    pub const ALL: [DropReason; 17] = *DropReason::VARIANTS.first_chunk().expect("reasons are only added");
-
     /// All reasons, in declaration order.
-    pub const VARIANTS: &[DropReason] = &[
+    pub const ALL: &[DropReason] = &[
         DropReason::NoRoute,
         DropReason::NoEndpoint,
         DropReason::RejectedShare,
@@ -130,13 +127,8 @@ impl DropReason {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `as_str`")]
-    pub const fn word(self) -> &'static str {
-        self.as_str()
-    }
 
-    /// Position in [`DropReason::VARIANTS`].
+    /// Position in [`DropReason::ALL`].
     pub const fn index(self) -> usize {
         self as usize
     }
@@ -166,11 +158,11 @@ mod tests {
 
     #[test]
     fn reason_indexes_and_labels_are_unique() {
-        for (index, reason) in DropReason::VARIANTS.iter().enumerate() {
+        for (index, reason) in DropReason::ALL.iter().enumerate() {
             assert_eq!(reason.index(), index);
         }
-        let words: std::collections::BTreeSet<_> = DropReason::VARIANTS.iter().map(|reason| reason.as_str()).collect();
-        assert_eq!(words.len(), DropReason::VARIANTS.len());
+        let words: std::collections::BTreeSet<_> = DropReason::ALL.iter().map(|reason| reason.as_str()).collect();
+        assert_eq!(words.len(), DropReason::ALL.len());
     }
 
     #[test]

@@ -60,7 +60,4 @@ pub use crate::shares::Shares;
 pub use crate::side::Side;
 pub use crate::tracer::{ActiveTrace, Tracer};
 pub use crate::traffic::closed::ClosedRecord;
-#[doc(hidden)]
-#[deprecated(note = "use `SessionEventBatch`")]
-pub use crate::watch::SessionEventBatch as Watched;
 pub use crate::watch::{SessionEvent, SessionEventBatch, SessionWatch};

@@ -4,22 +4,6 @@ pub use guideway_metrics::{Metric, MetricKind};
 
 const LISTENER: [&str; 4] = ["namespace", "gateway", "listener", "route"];
 
-/// Declares a [`Metric`] constant; `Metric`, `MetricKind` and `Unit` must be in scope.
-#[doc(hidden)]
-#[deprecated(note = "use `guideway_metrics::declare`")]
-#[macro_export]
-macro_rules! metric {
-    ($ident:ident, $name:literal, $kind:ident, $unit:ident, $labels:expr, $help:literal) => {
-        #[doc = $help]
-        pub const $ident: Metric = Metric {
-            name: concat!("guideway_dataplane_", $name),
-            kind: MetricKind::$kind,
-            unit: Unit::$unit,
-            labels: $labels,
-            help: $help,
-        };
-    };
-}
 
 guideway_metrics::declare! {
     /// Every metric of this module.

@@ -27,7 +27,6 @@ mod probe;
 mod prober;
 
 pub use credentials::Credentials;
-#[doc(hidden)]
 pub use probe::parse_responses;
 pub use probe::{Sources, mysql_refusal};
 pub use prober::{Config, Prober};

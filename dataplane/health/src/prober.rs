@@ -156,11 +156,6 @@ impl Prober {
         self.inner.agents.local_health(watched, probed)
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `local_health`")]
-    pub fn opinion(&self, watched: &CheckTarget) -> Option<LocalHealth> {
-        self.local_health(watched)
-    }
 
     /// The endpoint's last probe result; `None` until the first completes.
     pub fn last(&self, watched: &CheckTarget) -> Option<LastProbe> {

@@ -3,8 +3,6 @@
 mod cluster_limits;
 mod external;
 pub mod upgrade;
-#[doc(hidden)]
-pub use self::upgrade as handover;
 mod sessions;
 mod traffic;
 mod writer_leases;
@@ -92,9 +90,6 @@ pub struct DataPlaneStats {
     pub generation: u64,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `DataPlaneStats`")]
-pub use self::DataPlaneStats as Figures;
 
 /// How sessions ended at shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -287,11 +282,6 @@ impl DataPlane {
         self.shared.guards.fair_share.connections_by_address()
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `failure_counts`")]
-    pub fn symptoms(&self) -> BTreeMap<Subject, Counts> {
-        self.failure_counts()
-    }
 
     /// Current session counts and plan generation.
     pub fn stats(&self) -> DataPlaneStats {
@@ -303,11 +293,6 @@ impl DataPlane {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `stats`")]
-    pub fn figures(&self) -> DataPlaneStats {
-        self.stats()
-    }
 
     /// Stops accepting, waits until every session has ended or `deadline` has passed, and closes the rest with
     /// `node_shutdown`. Blocks the caller.

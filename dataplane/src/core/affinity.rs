@@ -6,7 +6,6 @@
 //!
 //! Below cluster level 9 pins have no versions, and an entry comes before the pin.
 
-mod deprecated;
 pub(crate) mod upgrade;
 
 use std::collections::BTreeMap;
@@ -17,8 +16,6 @@ use std::time::Duration;
 use guideway_plan::pin::{PinKey, Pins, PoolNumber, Replacement};
 use guideway_plan::plan::{AffinityKind, Choice, KeyKind, NoChoice, Pool, Why};
 
-#[expect(deprecated, reason = "released names")]
-pub use self::deprecated::{Asker, Disputes, Taken};
 use crate::core::desired_pins::Move;
 use crate::core::flow_table::FlowTable;
 use crate::core::idle_entries::{IdleEntries, NamespaceId};

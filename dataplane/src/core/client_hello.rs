@@ -57,11 +57,6 @@ impl Version {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `as_str`")]
-    pub const fn word(self) -> &'static str {
-        self.as_str()
-    }
 }
 
 /// A complete ClientHello.
@@ -76,9 +71,6 @@ pub struct ParsedHello {
     pub unread: usize,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `ParsedHello`")]
-pub use self::ParsedHello as Greeting;
 
 impl fmt::Debug for ParsedHello {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

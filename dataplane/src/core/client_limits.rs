@@ -29,9 +29,6 @@ pub struct ListenerClient {
     pub client: IpAddr,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `ListenerClient`")]
-pub use self::ListenerClient as Booker;
 
 /// The limits of one client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,9 +59,6 @@ pub struct ClientTable<M> {
     shed: u64,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `ClientTable`")]
-pub use self::ClientTable as Bookings;
 
 #[derive(Debug)]
 struct Client<M> {

@@ -44,9 +44,6 @@ pub enum EjectionState {
     Out(Micros),
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `EjectionState`")]
-pub use self::EjectionState as Standing;
 
 /// The state machine of one endpoint of a pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,11 +142,6 @@ impl Machine {
         };
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `skip_ejection`")]
-    pub fn spare(&mut self) {
-        self.skip_ejection()
-    }
 
     /// Whether the backoff has fully decayed, so that the state can be dropped.
     pub fn is_forgotten(&self, passive: &Passive, now: Micros) -> bool {

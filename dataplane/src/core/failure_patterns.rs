@@ -30,9 +30,6 @@ const CERTIFICATE_ALERTS: [u8; 4] = [40, 41, 42, 116];
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TrafficFlags(u8);
 
-#[doc(hidden)]
-#[deprecated(note = "use `TrafficFlags`")]
-pub use self::TrafficFlags as Marks;
 
 impl TrafficFlags {
     /// Continues after the TCP handshake with the endpoint.
@@ -101,11 +98,6 @@ impl TrafficFlags {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `inspect`")]
-    pub fn look(&mut self, from: Side, is_first: bool, bytes: &[u8]) {
-        self.inspect(from, is_first, bytes)
-    }
 
     /// Records a TLS alert that followed the ServerHello.
     pub fn note_alert(&mut self, description: u8) {

@@ -40,9 +40,6 @@ pub struct FlowSettings {
     pub one_way: bool,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `FlowSettings`")]
-pub use self::FlowSettings as Terms;
 
 impl FlowSettings {
     /// Resolves `settings`; `idle` is the node's default timeout.
@@ -222,11 +219,6 @@ impl Flow {
         self.idle < before
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `set_settings`")]
-    pub fn set_terms(&mut self, terms: FlowSettings) -> bool {
-        self.set_settings(terms)
-    }
 
     /// Handles an event and returns the action to take.
     pub fn on(&mut self, event: Event, now: Micros) -> Step {

@@ -14,9 +14,6 @@ pub struct GsoBatch {
     pub segment: Option<u16>,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `GsoBatch`")]
-pub use self::GsoBatch as Train;
 
 /// The first batch of a queue with these datagram lengths. Segments must have one size, except for a shorter last one.
 /// An empty datagram, or one longer than `most`, is sent alone.

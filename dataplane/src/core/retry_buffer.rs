@@ -26,9 +26,6 @@ pub struct RetryBuffer {
     written: usize,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `RetryBuffer`")]
-pub use self::RetryBuffer as Unanswered;
 
 /// The position of a flow's last saved datagram; none by default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -215,9 +215,6 @@ pub fn remap_attempt(attempt: Attempt, from: &Pool, to: &Pool) -> Attempt {
     }
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `remap_attempt`")]
-pub use self::remap_attempt as carried;
 
 /// The index of a removed endpoint. No pool has this many entries.
 pub const GONE: u16 = u16::MAX;

@@ -55,11 +55,6 @@ impl StallWatch {
         self.next
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `next_inspection`")]
-    pub fn next_look(&self) -> Micros {
-        self.next_inspection()
-    }
 
     /// Samples both queues, and returns the stalled side, if any.
     pub fn inspect(&mut self, timeout: Duration, queues: [Queue; 2], now: Micros) -> Option<Side> {
@@ -77,11 +72,6 @@ impl StallWatch {
         })
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `inspect`")]
-    pub fn look(&mut self, timeout: Duration, queues: [Queue; 2], now: Micros) -> Option<Side> {
-        self.inspect(timeout, queues, now)
-    }
 }
 
 #[cfg(test)]

@@ -173,26 +173,22 @@ impl Segment {
     }
 
     /// The peers with which heartbeats pass in both directions, as of the last step.
-    #[doc(hidden)]
     pub fn heard_peers(&self) -> impl Iterator<Item = NodeId> {
         self.live_peers(self.stepped).map(|peer| peer.echo.node)
     }
 
     /// The heard peers that have a leader and take addresses.
-    #[doc(hidden)]
     pub fn current_peers(&self) -> impl Iterator<Item = NodeId> {
         let peers = self.live_peers(self.stepped);
         (peers.filter(|peer| peer.has_leader && peer.applied.is_some())).map(|peer| peer.echo.node)
     }
 
     /// Whether the node has applied nothing for [`STALL`] while a peer is ahead, as of the last step.
-    #[doc(hidden)]
     pub fn is_stalled(&self) -> bool {
         self.stalled.is_some_and(|since| self.stepped >= since + STALL)
     }
 
     /// Whether neither a peer nor another host has answered lately, as of the last step.
-    #[doc(hidden)]
     pub fn is_isolated(&self) -> bool {
         !is_within(self.witness, SILENCE, self.stepped)
     }
@@ -222,7 +218,6 @@ impl Segment {
     }
 
     /// [`Segment::receive`], with whether the sender has a leader.
-    #[doc(hidden)]
     pub fn receive_with_leader(&mut self, heartbeat: &Heartbeat, has_leader: bool, now: Duration) {
         let sender = heartbeat.sender;
         if sender.node == self.node || !self.membership.members.contains(&sender.node) {
@@ -290,7 +285,6 @@ impl Segment {
     }
 
     /// [`Segment::set_impaired`], with the reason of each move, and with the addresses that the node gives up even without a standby.
-    #[doc(hidden)]
     pub fn set_yields(&mut self, yields: &BTreeMap<IpAddr, Yield>) {
         for (ip, address) in &mut self.addresses {
             let yielded = yields.get(ip);

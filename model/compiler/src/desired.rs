@@ -111,11 +111,6 @@ impl DesiredPool {
         watched
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `check_targets`")]
-    pub fn watched(&self) -> BTreeSet<CheckTarget> {
-        self.check_targets()
-    }
 
     /// The unhealthy targets to exclude from the tables.
     pub fn excluded(&self, is_down: impl Fn(&CheckTarget) -> bool) -> BTreeSet<CheckTarget> {

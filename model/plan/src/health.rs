@@ -9,9 +9,6 @@ mod passive;
 use serde::{Deserialize, Serialize};
 
 pub use self::passive::{Ejection, EjectionCause};
-#[doc(hidden)]
-#[deprecated(note = "use `CheckTarget`")]
-pub use guideway_resources::probe::CheckTarget as Watched;
 pub use guideway_resources::probe::{
     AgentProbe, Check, CheckOptions, CheckTarget, Data, DnsProbe, Exchange, Expectation, GrpcProbe, HttpProbe, Passive,
     Pattern, Probe, SecretKey, SecretScope, Step, TlsProbe, Trust,
@@ -33,9 +30,6 @@ pub struct LocalHealth {
     pub unreachable: bool,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `LocalHealth`")]
-pub use self::LocalHealth as Opinion;
 
 /// The result of a node's last probe of an endpoint. Fetched on demand, never replicated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

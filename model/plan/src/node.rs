@@ -43,9 +43,6 @@ pub struct NodeInfo {
     pub witness: bool,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `NodeInfo`")]
-pub use self::NodeInfo as NodeFacts;
 
 /// Transport protocol of a socket group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -156,9 +153,6 @@ pub struct NodeStats {
     pub host_problems_since: Vec<(String, guideway_resources::meta::UnixMillis)>,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `NodeStats`")]
-pub use self::NodeStats as NodeFigures;
 
 /// A node's I/O driver.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -169,6 +163,3 @@ pub struct DriverInfo {
     pub reason: String,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `DriverInfo`")]
-pub use self::DriverInfo as DriverFacts;

@@ -166,13 +166,11 @@ impl Pins {
     }
 
     /// Counts the UDP flows pinned to these endpoints, by the node with the winning hold.
-    #[doc(hidden)]
     pub fn flows_to(&self, endpoints: &BTreeSet<SocketAddr>) -> BTreeMap<NodeId, u64> {
         self.count_to(endpoints, false)
     }
 
     /// Counts the clients that affinity pins to these endpoints, once for each pool, by the node with the winning hold.
-    #[doc(hidden)]
     pub fn clients_to(&self, endpoints: &BTreeSet<SocketAddr>) -> BTreeMap<NodeId, u64> {
         self.count_to(endpoints, true)
     }

@@ -21,9 +21,6 @@ use crate::node::SocketKey;
 
 pub use self::choice::{Choice, KeyKind, NoChoice, Phase, Why};
 pub use self::filter::PlanFilter;
-#[doc(hidden)]
-#[deprecated(note = "use `EndpointPhase`")]
-pub use self::pool::EndpointPhase as Standing;
 pub use self::pool::{AffinityGroup, Balancing, EndpointPhase, Entry, Pool, PoolId, Standby, Upstream};
 pub use self::tls::{BackendTls, HostPattern, Roots, Specificity, TlsHandling, TlsListener, TlsPort, Unmatched};
 pub use guideway_resources::settings::{
@@ -198,13 +195,11 @@ impl Plan {
     }
 
     /// Attaches the compiler's cache, whose type this crate does not know.
-    #[doc(hidden)]
     pub fn set_cache(&mut self, cache: impl Any + Send + Sync + RefUnwindSafe) {
         self.cache = Some(Arc::new(cache));
     }
 
     /// The compiler's cache; `None` if the plan was not compiled.
-    #[doc(hidden)]
     pub fn cache<T: Any>(&self) -> Option<&T> {
         let cache: &dyn Any = self.cache.as_deref()?;
         cache.downcast_ref()

@@ -21,15 +21,6 @@ use serde::{Deserialize, Serialize};
 use crate::node::{Incarnation, NodeId, Protocol};
 use crate::plan::{ListenerName, Why};
 
-#[doc(hidden)]
-#[deprecated(note = "use `InvalidCursor`")]
-pub use self::events::InvalidCursor as NoMarks;
-#[doc(hidden)]
-#[deprecated(note = "use `WatchCursor`")]
-pub use self::events::WatchCursor as Mark;
-#[doc(hidden)]
-#[deprecated(note = "use `WatchCursors`")]
-pub use self::events::WatchCursors as Marks;
 pub use self::events::{InvalidCursor, SessionEvent, SessionEventQuery, SessionEvents, WatchCursor, WatchCursors};
 pub use self::filter::SessionFilter;
 pub use self::handover::{Handover, HandoverFailure};
@@ -73,11 +64,6 @@ impl LocalSessionId {
         reserved.find(|(_, other)| *other == mode).map_or(0, |(seat, _)| seat)
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `worker_of`")]
-    pub fn seat_of(mode: ForwardingMode) -> u16 {
-        Self::worker_of(mode)
-    }
 
     /// The forwarding mode in which the session began; [`SessionRow::forwarding`] has the current one.
     pub fn forwarding(&self) -> ForwardingMode {
@@ -171,9 +157,6 @@ pub struct TcpStats {
     pub unacknowledged: u32,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `TcpStats`")]
-pub use self::TcpStats as TcpFacts;
 
 /// A session with the details that lists omit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -207,9 +190,6 @@ pub struct TablePosition {
     pub generation: u32,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `TablePosition`")]
-pub use self::TablePosition as TablePlace;
 
 /// How to sample a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -220,9 +200,6 @@ pub enum Sampling {
     Measure,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `Sampling`")]
-pub use self::Sampling as Look;
 
 /// Throughput over a short interval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -20,23 +20,8 @@ use crate::resource::{Blob, ConfigMap, Secret};
 pub use self::client::ClientIdentity;
 pub use self::content::{Content, Unusable};
 pub use self::facts::certificate_info;
-#[doc(hidden)]
-#[deprecated(note = "use `certificate_info`")]
-pub use self::facts::certificate_info as certificate_facts;
 pub use self::key::InvalidKey;
-#[doc(hidden)]
-#[deprecated(note = "use `InvalidKey`")]
-pub use self::key::InvalidKey as KeyFault;
-#[doc(hidden)]
-#[deprecated(note = "use `InvalidPem`")]
-pub use crate::pem::InvalidPem as PemFault;
 pub use crate::pem::{InvalidPem, authorities_of_pem};
-#[doc(hidden)]
-#[deprecated(note = "use `CertificateInfo`")]
-pub use crate::resource::sealed::CertificateInfo as CertificateFacts;
-#[doc(hidden)]
-#[deprecated(note = "use `SecretInfo`")]
-pub use crate::resource::sealed::SecretInfo as SecretFacts;
 pub use crate::resource::sealed::{CertificateInfo, SecretInfo};
 
 /// Maximum chain length; longer chains are rejected. Clients have lower limits.
@@ -80,9 +65,6 @@ pub enum InvalidRevocationList {
     },
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `InvalidRevocationList`")]
-pub use self::InvalidRevocationList as RevocationFault;
 
 /// A validated certificate chain and its private key. `Debug` omits the key.
 #[derive(Clone, PartialEq, Eq)]
@@ -121,9 +103,6 @@ pub enum InvalidCertificate {
     KeyOfAnother,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `InvalidCertificate`")]
-pub use self::InvalidCertificate as CertificateFault;
 
 /// Parses a plaintext Secret of type `kubernetes.io/tls`. The chain must be PEM with an X.509 leaf, and the key of a
 /// supported type. If the private key includes its public key, that must match the leaf.

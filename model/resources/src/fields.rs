@@ -18,12 +18,9 @@ use self::modes::{Modes, Transport};
 use crate::kind::Kind;
 use crate::object::Object;
 
-#[doc(hidden)]
 pub use self::level::level_of;
-#[doc(hidden)]
 pub use self::modes::{backend_refusals, client_refusals};
 pub use self::page::page;
-#[doc(hidden)]
 pub use self::page::{form_settings, values_of};
 
 /// The default of a setting that must be given.

@@ -178,7 +178,6 @@ impl Object {
         json
     }
 
-    #[doc(hidden)]
     pub fn fill_defaults(&mut self) {
         for_each_variant!(self, inner => Arc::make_mut(inner).fill_defaults());
     }

@@ -140,11 +140,6 @@ impl Probe {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `as_str`")]
-    pub fn word(&self) -> &'static str {
-        self.as_str()
-    }
 }
 
 /// One send/expect step.
@@ -238,9 +233,6 @@ pub struct CheckTarget {
     pub check: Arc<Check>,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `CheckTarget`")]
-pub use self::CheckTarget as Watched;
 
 impl CheckTarget {
     /// The address to probe.

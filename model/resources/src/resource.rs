@@ -152,12 +152,6 @@ pub use self::service::{
 };
 pub use self::single_writer::{SingleWriter, SwitchoverPhase, SwitchoverStatus, WriterPhase, WriterStatus};
 pub use self::tcp_route::TcpRoute;
-#[doc(hidden)]
-#[deprecated(note = "use `GatewayDuration`")]
-pub use self::time_span::GatewayDuration as TimeSpan;
-#[doc(hidden)]
-#[deprecated(note = "use `InvalidDuration`")]
-pub use self::time_span::InvalidDuration as NotATimeSpan;
 pub use self::time_span::{GatewayDuration, InvalidDuration};
 pub use self::tls_route::{TlsRoute, TlsRouteSpec};
 pub use self::udp_route::UdpRoute;

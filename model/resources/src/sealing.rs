@@ -42,9 +42,6 @@ pub trait Sealer: Send + Sync {
 #[error("{0}")]
 pub struct SealerError(pub String);
 
-#[doc(hidden)]
-#[deprecated(note = "use `SealerError`")]
-pub use self::SealerError as SealerFault;
 
 /// A failure to encrypt or decrypt a Secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

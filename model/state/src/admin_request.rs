@@ -19,9 +19,6 @@ pub struct AdminRequest {
     pub outcome: Result<(), String>,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `AdminRequest`")]
-pub use self::AdminRequest as Errand;
 
 /// An administrative operation.
 #[derive(Clone, Debug, PartialEq, Eq)]

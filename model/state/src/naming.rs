@@ -51,9 +51,6 @@ pub struct DownVote {
     pub problem: Option<String>,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `DownVote`")]
-pub use self::DownVote as Objection;
 
 /// An address that a name no longer resolves to. It keeps its existing sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -37,9 +37,6 @@ pub enum InvalidJoinToken {
     Used,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `InvalidJoinToken`")]
-pub use self::InvalidJoinToken as TokenFault;
 
 /// Why a command was refused.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -27,9 +27,6 @@ pub struct UserEvent {
     pub last: UnixMillis,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `UserEvent`")]
-pub use self::UserEvent as Deed;
 
 /// The target of a user's action.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,9 +94,6 @@ pub struct UserEvents {
     kept: VecDeque<UserEvent>,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `UserEvents`")]
-pub use self::UserEvents as Deeds;
 
 impl UserEvents {
     /// Maximum number of events.

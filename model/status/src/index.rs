@@ -29,9 +29,6 @@ pub use self::links::{backend_key, parent_key, parent_of_set, target_key};
 pub use self::merged::MergedSet;
 pub(crate) use self::name::Rank;
 pub use self::name::{AttachPoint, Claim, ClaimScope, Precedence};
-#[doc(hidden)]
-#[deprecated(note = "use `Rejection`")]
-pub use self::reserved::Rejection as Fault;
 pub use self::reserved::{Allocations, HeldBack, PortRanges, Rejection, Verdicts};
 pub(crate) use self::sockets::Conflict;
 pub use self::sockets::Holder;

@@ -88,11 +88,6 @@ impl<'a> Owner<'a> {
         Some(("ParentNotAccepted", message))
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `rejection`")]
-    pub fn fault(&self, state: &dyn StateView) -> Option<(&'static str, String)> {
-        self.rejection(state)
-    }
 }
 
 /// The reason and message if the whole Gateway is rejected.

@@ -30,6 +30,3 @@ pub fn node_info(config: &Config) -> NodeInfo {
     }
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `node_info`")]
-pub use self::node_info as facts;

@@ -29,7 +29,6 @@ pub struct Applied {
 
 impl Applied {
     /// Reads the status of a ChangeSet.
-    #[doc(hidden)]
     pub fn of(status: &Value, warnings: Vec<String>) -> Applied {
         let objects = status["objects"].as_array().into_iter().flatten().map(|one| {
             let result = one["result"].as_str().unwrap_or_default().to_lowercase();

@@ -29,12 +29,6 @@ use tracing_subscriber::filter::Targets;
 
 pub use self::backup::BackupSchedule;
 pub use self::effective::{Effective, explain};
-#[doc(hidden)]
-#[deprecated(note = "use `FieldError`")]
-pub use self::error::FieldError as Fault;
-#[doc(hidden)]
-#[deprecated(note = "use `FieldErrors`")]
-pub use self::error::FieldErrors as Faults;
 pub use self::error::{FieldError, FieldErrors};
 pub use self::raft::Raft;
 use self::reader::Reader;

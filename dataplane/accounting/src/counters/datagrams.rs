@@ -14,7 +14,7 @@ use crate::failure_counters::{FailureCounts, FailureRegistry};
 use crate::metrics as list;
 use crate::side::Side;
 
-const REASONS: usize = DropReason::VARIANTS.len();
+const REASONS: usize = DropReason::ALL.len();
 
 /// The diagnosis cause of each drop reason. Connect failures are counted with their attempt.
 const CAUSES: [(DropReason, Cause); 7] = [
@@ -151,7 +151,7 @@ impl DatagramCounters {
             count(handle, cell);
         }
         count(&handles.handed_over, &self.handed_over);
-        for (reason, (handle, cell)) in DropReason::VARIANTS
+        for (reason, (handle, cell)) in DropReason::ALL
             .iter()
             .zip(handles.dropped.iter().zip(&self.dropped))
         {

@@ -45,7 +45,7 @@ impl ListenerHandles {
             let mut labels = listener_labels(names);
             labels.push(metrics::Label::from_static_parts(
                 "reason",
-                CloseReason::VARIANTS[reason].as_str(),
+                CloseReason::ALL[reason].as_str(),
             ));
             metrics::counter!(list::SESSIONS_CLOSED.name, labels)
         })

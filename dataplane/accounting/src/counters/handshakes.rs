@@ -110,11 +110,6 @@ impl Outcome {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `as_str`")]
-    pub const fn word(self) -> &'static str {
-        self.as_str()
-    }
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use super::outcome::{is_error, outcome};
 use super::timings::Timings;
 use crate::close_reason::CloseReason;
 
-const REASONS: usize = CloseReason::VARIANTS.len();
+const REASONS: usize = CloseReason::ALL.len();
 
 /// What has happened between two flushes. [`Stats`](guideway_plan::traffic::Stats) describes the fields.
 #[derive(Debug)]

@@ -52,7 +52,7 @@ impl Series {
 
     pub(super) fn read(&self, window: Option<Window>, now: UnixMillis) -> Stats {
         let totals = &self.totals;
-        let reasons = CloseReason::VARIANTS
+        let reasons = CloseReason::ALL
             .iter()
             .zip(totals.closed)
             .filter(|(_, count)| *count > 0);

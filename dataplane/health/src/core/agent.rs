@@ -64,11 +64,6 @@ impl AgentState {
         })
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `local_health`")]
-    pub fn opinion(&self, probed: Option<LocalHealth>) -> Option<LocalHealth> {
-        self.local_health(probed)
-    }
 }
 
 /// Parses `75%` or `weight:75%`. A fraction is dropped.

@@ -26,9 +26,6 @@ pub enum LocalStatus {
     Down,
 }
 
-#[doc(hidden)]
-#[deprecated(note = "use `LocalStatus`")]
-pub use self::LocalStatus as Standing;
 
 /// The state machine for one endpoint and health check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -50,11 +47,6 @@ impl Machine {
         self.standing
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `status`")]
-    pub fn standing(&self) -> LocalStatus {
-        self.status()
-    }
 
     /// Records a probe result. Returns whether the status changed.
     pub fn on(&mut self, passed: bool, check: &Check) -> bool {

@@ -274,11 +274,6 @@ impl Schedule {
         Some(opinion.bounded())
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `local_health`")]
-    pub fn opinion(&self, watched: &CheckTarget) -> Option<LocalHealth> {
-        self.local_health(watched)
-    }
 
     /// The endpoint's last completed probe.
     pub fn last(&self, watched: &CheckTarget) -> Option<&Finding> {
@@ -305,9 +300,4 @@ impl Schedule {
         [self.targets.len(), self.slots.in_flight()]
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `stats`")]
-    pub fn figures(&self) -> [usize; 2] {
-        self.stats()
-    }
 }

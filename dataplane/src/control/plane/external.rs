@@ -177,9 +177,4 @@ impl ExternalReporter {
         entries.filter_map(|entry| pool.address(entry)).collect()
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `unhealthy_endpoints`")]
-    pub fn avoided(&self, pool: &Pool) -> Vec<SocketAddr> {
-        self.unhealthy_endpoints(pool)
-    }
 }

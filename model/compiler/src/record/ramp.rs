@@ -49,7 +49,6 @@ impl Ramp {
     }
 
     /// Every time that it holds.
-    #[doc(hidden)]
     pub fn times_mut(&mut self) -> impl Iterator<Item = &mut UnixMillis> {
         (self.starting.values_mut().map(|start| &mut start.since)).chain(&mut self.next)
     }

@@ -331,11 +331,6 @@ impl Reconciler {
         (self.difference.needed(), self.difference.held())
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `stats`")]
-    pub fn figures(&self) -> (usize, usize) {
-        self.stats()
-    }
 
     /// Takes the last batch's pin latencies, measured from the request to the local apply.
     pub fn take_waited(&mut self) -> Vec<Duration> {

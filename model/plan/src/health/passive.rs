@@ -40,9 +40,4 @@ impl EjectionCause {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `as_str`")]
-    pub const fn word(self) -> &'static str {
-        self.as_str()
-    }
 }

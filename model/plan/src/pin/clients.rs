@@ -94,7 +94,6 @@ impl Pins {
 
     /// Holds a client's pin at `endpoint`, unless that is not eligible, or the client has another endpoint with a version after `replaces`.
     /// In an affinity group, a pin on another server counts too if this pool can follow it.
-    #[doc(hidden)]
     pub fn compare_and_set(
         &mut self,
         key: PinKey,
@@ -130,7 +129,6 @@ impl Pins {
 
     /// Sets a pool's affinity group and the endpoints that keep their clients; `None` without client-IP affinity. Removes the pins of
     /// clients to other endpoints. In a pool that was not versioned, each key keeps the endpoint that new sessions followed.
-    #[doc(hidden)]
     pub fn set_client_pool(&mut self, pool: PoolNumber, settings: Option<(Option<String>, BTreeSet<SocketAddr>)>) {
         let Some((group, endpoints)) = settings else {
             return self.client_pools.remove(pool);
@@ -159,13 +157,11 @@ impl Pins {
     }
 
     /// The pools with client-IP affinity, for a snapshot.
-    #[doc(hidden)]
     pub fn client_pools(&self) -> impl Iterator<Item = (PoolNumber, &ClientPool)> {
         self.client_pools.pools.iter().map(|(pool, record)| (*pool, &**record))
     }
 
     /// Inserts or replaces one of them.
-    #[doc(hidden)]
     pub fn put_client_pool(&mut self, pool: PoolNumber, record: ClientPool) {
         self.client_pools.remove(pool);
         if let Some(group) = &record.group {

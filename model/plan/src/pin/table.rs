@@ -13,13 +13,11 @@ use crate::node::NodeId;
 
 impl Pins {
     /// The last batch sequence number of a node's current incarnation; 0 before the first.
-    #[doc(hidden)]
     pub fn sequence(&self, node: NodeId) -> u64 {
         self.sequences.get(&node).copied().unwrap_or(0)
     }
 
     /// Records a batch's sequence number. Returns false for a duplicate.
-    #[doc(hidden)]
     pub fn record_sequence(&mut self, node: NodeId, sequence: u64) -> bool {
         let new = sequence > self.sequence(node);
         if new {
@@ -29,13 +27,11 @@ impl Pins {
     }
 
     /// Resets the sequence number of a restarted or removed node.
-    #[doc(hidden)]
     pub fn forget_sequence(&mut self, node: NodeId) {
         self.sequences.remove(&node);
     }
 
     /// Adds a hold. `lost` is when the holder's node was lost, if it is. The same endpoint again changes nothing.
-    #[doc(hidden)]
     pub fn hold(&mut self, key: PinKey, endpoint: SocketAddr, holder: Holder, lost: Option<UnixMillis>) {
         self.hold_with_capacity(key, endpoint, holder, lost, Pins::MOST);
     }
@@ -65,7 +61,6 @@ impl Pins {
     }
 
     /// Inserts a hold that does not exist yet.
-    #[doc(hidden)]
     pub fn put(&mut self, key: PinKey, endpoint: SocketAddr, holder: Holder, serial: u64) {
         if !self.has_other_holder(&key, holder) {
             self.pins += 1;
@@ -82,7 +77,6 @@ impl Pins {
     }
 
     /// Removes a hold, if it exists.
-    #[doc(hidden)]
     pub fn release(&mut self, key: &PinKey, holder: Holder) {
         let map_key = (key.pool, holder);
         let Some(hold_map) = self.hold_maps.get_mut(&map_key) else {
@@ -102,7 +96,6 @@ impl Pins {
     }
 
     /// Marks the holds of a lost node as orphans.
-    #[doc(hidden)]
     pub fn orphan(&mut self, holder: Holder, time: UnixMillis) {
         if let Some(holder_state) = self.holders.get_mut(&holder)
             && holder_state.lost.is_none()
@@ -112,7 +105,6 @@ impl Pins {
     }
 
     /// Clears the orphan mark when a holder's node is live again.
-    #[doc(hidden)]
     pub fn adopt(&mut self, holder: Holder) {
         if let Some(holder_state) = self.holders.get_mut(&holder) {
             holder_state.lost = None;
@@ -120,7 +112,6 @@ impl Pins {
     }
 
     /// The pools in which there are orphans, each with a holder and when it was lost.
-    #[doc(hidden)]
     pub fn orphans(&self) -> impl Iterator<Item = (PoolNumber, Holder, UnixMillis)> + '_ {
         let any = self.holders.values().any(|holder_state| holder_state.lost.is_some());
         let hold_maps = any.then(|| self.hold_maps.keys()).into_iter().flatten();
@@ -128,7 +119,6 @@ impl Pins {
     }
 
     /// Removes all holds of a holder in a pool.
-    #[doc(hidden)]
     pub fn remove_holder(&mut self, pool: PoolNumber, holder: Holder) {
         let Some(hold_map) = self.hold_maps.remove(&(pool, holder)) else {
             return;
@@ -145,7 +135,6 @@ impl Pins {
     }
 
     /// Removes all pins of a pool.
-    #[doc(hidden)]
     pub fn remove_pool(&mut self, pool: PoolNumber) {
         let hold_maps: Vec<Holder> = self.hold_maps_of(pool).map(|(holder, _)| holder).collect();
         self.endpoints.forget_pool(pool);
@@ -160,13 +149,11 @@ impl Pins {
     }
 
     /// The pinned endpoints of a pool.
-    #[doc(hidden)]
     pub fn endpoints_of(&self, pool: PoolNumber) -> Vec<SocketAddr> {
         self.endpoints.of_pool(pool).collect()
     }
 
     /// Removes a pool's pins to these endpoints, in one pass over the pool.
-    #[doc(hidden)]
     pub fn remove_endpoints(&mut self, pool: PoolNumber, addresses: &[SocketAddr]) {
         let numbers = addresses
             .iter()
@@ -213,12 +200,10 @@ impl Pins {
     }
 
     /// Holders with at least one hold.
-    #[doc(hidden)]
     pub fn holders(&self) -> impl Iterator<Item = Holder> + '_ {
         self.holders.keys().copied()
     }
 
-    #[doc(hidden)]
     pub fn sequences(&self) -> impl Iterator<Item = (NodeId, u64)> + '_ {
         self.sequences.iter().map(|(node, sequence)| (*node, *sequence))
     }
@@ -229,7 +214,6 @@ impl Pins {
     }
 
     /// Restores the counters from a snapshot, after its holds have been inserted.
-    #[doc(hidden)]
     pub fn restore(&mut self, serial: u64, shed: u64, sequences: Vec<(NodeId, u64)>) {
         self.serial = serial;
         self.shed = shed;
@@ -237,7 +221,6 @@ impl Pins {
     }
 
     /// One page of a holder's holds after the cursor `after`, in key order.
-    #[doc(hidden)]
     pub fn rows(&self, holder: Holder, after: Option<PinKey>, limit: usize) -> Vec<Row> {
         let pool = after.map_or(PoolNumber(0), |key| key.pool);
         let start = Bound::Included((pool, Holder::MIN));

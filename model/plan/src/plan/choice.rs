@@ -251,11 +251,6 @@ impl Pool {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `endpoint_phase`")]
-    pub fn standing(&self, entry: u16) -> Option<EndpointPhase> {
-        self.endpoint_phase(entry)
-    }
 
     /// A flow that fails over follows its pin to a draining endpoint, and a new session does only if the drain keeps
     /// affinity. Once the drain closes sessions, flows stop following too, or a closed flow would reopen with its next

@@ -37,7 +37,7 @@ pub enum HandoverFailure {
 
 impl HandoverFailure {
     /// Every reason.
-    pub const VARIANTS: &'static [HandoverFailure] = &[
+    pub const ALL: &'static [HandoverFailure] = &[
         HandoverFailure::NoSourceAddress,
         HandoverFailure::OptionsDiffer,
         HandoverFailure::MssDiffers,

@@ -35,7 +35,7 @@ pub enum Unusable {
 
 impl Content {
     /// Every variant.
-    pub const VARIANTS: &[Content] = &[Content::Certificate, Content::CaBundle, Content::Crl];
+    pub const ALL: &[Content] = &[Content::Certificate, Content::CaBundle, Content::Crl];
 
     /// Validates this content of an object, without decrypting it.
     ///

@@ -52,7 +52,6 @@ fn not_after(certificate: &[u8]) -> Option<Timestamp> {
 
 impl SecretInfo {
     /// Derives the metadata from a plaintext Secret.
-    #[doc(hidden)]
     pub fn of(secret: &Secret) -> SecretInfo {
         let certificate = of_secret(secret).map(|read| CertificateInfo {
             not_after: read.chain.first().and_then(|leaf| not_after(leaf)),

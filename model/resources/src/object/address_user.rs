@@ -5,7 +5,6 @@ use crate::kind::Kind;
 use crate::resource::{AddressUser, AddressUserKind};
 
 impl AddressUser {
-    #[doc(hidden)]
     pub fn of(key: &ObjectKey, is_source: bool) -> AddressUser {
         AddressUser {
             kind: match key.kind {

@@ -31,11 +31,6 @@ impl Exclusion {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `check_target`")]
-    pub fn watched(&self, endpoint: SocketAddr) -> CheckTarget {
-        self.check_target(endpoint)
-    }
 
     /// Whether the endpoints have agents.
     pub fn has_agent(&self) -> bool {

@@ -51,7 +51,6 @@ impl AddressRange {
     }
 
     /// The addresses that both ranges have, if any.
-    #[doc(hidden)]
     pub fn intersection(&self, other: &AddressRange) -> Option<AddressRange> {
         let (first, last) = (self.first.max(other.first), self.last.min(other.last));
         (first <= last).then(|| AddressRange {

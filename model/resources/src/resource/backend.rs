@@ -226,13 +226,11 @@ impl Rules for Backend {
 
 impl BackendSpec {
     /// Whether it has a field of `State::BALANCING`.
-    #[doc(hidden)]
     pub fn sets_standby(&self) -> bool {
         !is_default(&self.standby) || self.endpoints.iter().any(|endpoint| endpoint.backup)
     }
 
     /// Whether it has a field of `level::ENDPOINT_SETTINGS`.
-    #[doc(hidden)]
     pub fn has_endpoint_settings(&self) -> bool {
         let has_any = |endpoint: &BackendEndpoint| {
             endpoint.max_connections.is_some()
@@ -246,7 +244,6 @@ impl BackendSpec {
     }
 
     /// Whether it has a field of `State::EXTENDED_CHECKS`.
-    #[doc(hidden)]
     pub fn is_extended(&self) -> bool {
         let is_extended = |endpoint: &BackendEndpoint| endpoint.srv.is_some() || endpoint.health_check.is_some();
         self.endpoints.iter().any(is_extended) || self.health_check.as_ref().is_some_and(HealthCheck::is_extended)
@@ -255,7 +252,6 @@ impl BackendSpec {
 
 impl BackendEndpoint {
     /// The key under which the nodes resolve it; `None` for an `ip`.
-    #[doc(hidden)]
     pub fn lookup_key(&self) -> Option<String> {
         let hostname = self.hostname.as_deref().map(str::to_ascii_lowercase);
         hostname.or_else(|| Some(srv::lookup_key(&self.srv.as_ref()?.name)))

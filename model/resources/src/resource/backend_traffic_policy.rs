@@ -164,7 +164,6 @@ impl BackendTcpTimeout {
 
 impl BackendTrafficPolicySpec {
     /// Whether it has a field of `level::CONNECTION_SETTINGS`.
-    #[doc(hidden)]
     pub fn has_connection_settings(&self) -> bool {
         let tcp = &self.timeout.tcp;
         tcp.client_fin_timeout.is_some()

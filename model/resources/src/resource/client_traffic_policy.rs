@@ -127,7 +127,6 @@ impl ClientTrafficPolicySpec {
     }
 
     /// Like `settings`, with a prebuilt source filter, which is expensive to build.
-    #[doc(hidden)]
     pub fn settings_with(&self, sources: Option<Arc<SourceFilter>>) -> ClientSettings {
         let length = |span: &Option<GatewayDuration>| span.as_ref().map(GatewayDuration::length);
         ClientSettings {

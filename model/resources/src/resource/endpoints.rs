@@ -63,20 +63,17 @@ pub struct EndpointAddress {
 
 impl Endpoints {
     /// Every address, ready or not, in canonical form.
-    #[doc(hidden)]
     pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.subsets.iter().flat_map(EndpointSubset::all)
     }
 
     /// Whether some subset has this address and port.
-    #[doc(hidden)]
     pub fn has(&self, ip: IpAddr, port: u16) -> bool {
         let mut subsets = self.subsets.iter();
         subsets.any(|subset| subset.ports.iter().any(|own| own.port == Some(port)) && subset.all().any(|own| own == ip))
     }
 
     /// Each subset as an EndpointSlice. `addressType` is left at its default, since a subset may mix families.
-    #[doc(hidden)]
     pub fn slices(&self) -> impl Iterator<Item = EndpointSlice> {
         self.subsets.iter().map(|subset| {
             let ready = subset.addresses.iter().map(|address| (address, true));

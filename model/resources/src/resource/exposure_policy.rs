@@ -60,7 +60,6 @@ pub struct ExposurePolicySpec {
 }
 
 /// The ports that an entry of `ports` stands for.
-#[doc(hidden)]
 pub fn port_range(entry: &IntOrString) -> Option<RangeInclusive<u16>> {
     let (first, last) = match entry {
         IntOrString::Int(port) => u16::try_from(*port).ok().map(|port| (port, port))?,

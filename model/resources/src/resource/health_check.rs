@@ -184,7 +184,6 @@ pub struct HealthCheckOverrides {
 
 impl HealthCheck {
     /// The health settings for endpoints that expect this PROXY version; `None` if nothing is checked.
-    #[doc(hidden)]
     pub fn exclusion(&self, proxy: Option<ProxyVersion>, secrets: &SecretScope) -> Option<Exclusion> {
         Some(Exclusion {
             check: Arc::new(self.check_for(&EndpointHealthCheck::default(), proxy, secrets)?),
@@ -195,7 +194,6 @@ impl HealthCheck {
     }
 
     /// The check of an endpoint with these settings of its own; `None` if no endpoint is checked.
-    #[doc(hidden)]
     pub fn check_for(
         &self,
         endpoint: &EndpointHealthCheck,
@@ -225,26 +223,22 @@ impl HealthCheck {
     }
 
     /// Whether it has a field of `State::EXTENDED_CHECKS`.
-    #[doc(hidden)]
     pub fn is_extended(&self) -> bool {
         self.agent.is_some() || self.active.as_ref().is_some_and(ActiveHealthCheck::is_extended)
     }
 
     /// Whether it has a field of `level::ENDPOINT_SETTINGS`.
-    #[doc(hidden)]
     pub fn has_endpoint_settings(&self) -> bool {
         self.active.iter().any(|active| active.connect_timeout.is_some())
             || self.passive.iter().any(|passive| passive.ignore_resets)
     }
 
     /// The passive health check settings, if any.
-    #[doc(hidden)]
     pub fn passive(&self) -> Option<Passive> {
         Some(self.passive.as_ref()?.settings(self.panic_threshold))
     }
 
     /// The slow-start window in milliseconds, if any.
-    #[doc(hidden)]
     pub fn slow_start_ms(&self) -> Option<u64> {
         let window = self.slow_start.as_ref()?.window.length();
         Some(u64::try_from(window.as_millis()).unwrap_or(u64::MAX))

@@ -52,14 +52,12 @@ pub struct ResourceQuotaStatus {
 
 impl ResourceQuota {
     /// Each limit that is enforced on writes, with its name in `spec.hard`.
-    #[doc(hidden)]
     pub fn limits(&self) -> impl Iterator<Item = (&String, Measure, u64)> {
         let hard = self.spec.hard.iter();
         hard.filter_map(|(name, value)| Some((name, Measure::named(name)?, quantity(value)?)))
     }
 
     /// Its limit on addresses or flows, if it has one.
-    #[doc(hidden)]
     pub fn runtime_limit(&self, measure: RuntimeMeasure) -> Option<u64> {
         quantity(self.spec.hard.get(measure.name())?)
     }

@@ -34,7 +34,6 @@ pub struct Service {
 
 impl Service {
     /// The lower-case DNS name of a Service of type ExternalName.
-    #[doc(hidden)]
     pub fn external_hostname(&self) -> Option<String> {
         (self.spec.service_type == ServiceType::ExternalName).then(|| self.spec.external_name.to_ascii_lowercase())
     }

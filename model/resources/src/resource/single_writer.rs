@@ -124,7 +124,6 @@ impl SingleWriter {
 impl WriterStatus {
     /// The end of the first epoch's wait for the first endpoint, while it waits. The endpoints of a new Backend pass their first checks
     /// in any order.
-    #[doc(hidden)]
     pub fn first_endpoint_deadline(&self) -> Option<Timestamp> {
         (self.epoch == 0 && !self.eligible.is_empty() && self.switchover.is_none()).then_some(Timestamp {
             unix_seconds: self.since.unix_seconds.saturating_add(FIRST_ENDPOINT_WAIT_SECONDS),
@@ -132,7 +131,6 @@ impl WriterStatus {
     }
 
     /// When it changes without any other cause.
-    #[doc(hidden)]
     pub fn next_timer(&self) -> Option<UnixMillis> {
         let expires = self.switchover.as_ref().map(|switchover| switchover.expires);
         expires.or(self.first_endpoint_deadline()).map(UnixMillis::from)

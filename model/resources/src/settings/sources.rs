@@ -52,7 +52,6 @@ impl SourceFilter {
     }
 
     /// The filter that admits the clients that both admit.
-    #[doc(hidden)]
     pub fn intersection(&self, other: &SourceFilter) -> SourceFilter {
         fn merge<T: Copy + Ord>(lists: [&[T]; 2], mut admits: bool, at: impl Fn(T) -> bool) -> Box<[T]> {
             let mut points = lists.concat();

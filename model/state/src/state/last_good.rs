@@ -57,7 +57,7 @@ impl State {
         let update = before
             .zip(now)
             .filter(|(before, now)| before.meta().uid == now.meta().uid);
-        for content in Content::VARIANTS {
+        for content in Content::ALL {
             let input = (key.clone(), *content);
             match update
                 .and_then(|(before, now)| self.fallback(&input, before, now))
@@ -71,7 +71,7 @@ impl State {
 
     /// Replaces the ciphertext of a last good version, if it is still kept.
     pub(super) fn reseal_last_good(&mut self, key: &ObjectKey, version: u64, envelope: &Blob) {
-        for content in Content::VARIANTS {
+        for content in Content::ALL {
             if let Some(Object::Secret(secret)) = self.last_good.get_mut(&(key.clone(), *content))
                 && secret.metadata.resource_version == version
                 && let Some(sealed) = &mut Arc::make_mut(secret).sealed
@@ -99,7 +99,7 @@ impl State {
                 },
             )
         };
-        Content::VARIANTS.iter().filter_map(warning).collect()
+        Content::ALL.iter().filter_map(warning).collect()
     }
 
     /// The version that stays in force when `update` replaces `stored`; `None` if the update takes effect.

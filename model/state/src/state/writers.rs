@@ -71,7 +71,6 @@ impl State {
     }
 
     /// The addresses of a Backend's endpoints.
-    #[doc(hidden)]
     pub fn servers_of(&self, backend: &Backend) -> BTreeSet<std::net::SocketAddr> {
         let endpoints = self.endpoints_of_backend(backend).into_iter();
         endpoints.map(|(address, _)| address).collect()

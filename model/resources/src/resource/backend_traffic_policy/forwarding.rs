@@ -17,7 +17,6 @@ pub struct BackendForwarding {
     pub preserve_client_address: bool,
     /// Whether the manifest has `forwarding`. It makes `mode: Proxy` override the default of an IPAddressPool.
     #[serde(skip, default = "is_present")]
-    #[doc(hidden)]
     pub is_explicit: bool,
 }
 

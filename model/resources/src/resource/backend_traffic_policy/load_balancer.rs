@@ -45,7 +45,6 @@ pub enum UdpBalancing {
 
 impl BackendTrafficPolicySpec {
     /// The algorithm that selects endpoints.
-    #[doc(hidden)]
     pub fn algorithm(&self) -> Algorithm {
         match self.load_balancer.load_balancer_type {
             LoadBalancerType::Maglev => Algorithm::Maglev,
@@ -55,19 +54,16 @@ impl BackendTrafficPolicySpec {
     }
 
     /// The name of the affinity group that the targeted routes are in.
-    #[doc(hidden)]
     pub fn affinity_group(&self) -> Option<&str> {
         self.affinity.client_ip.as_ref()?.group.as_deref()
     }
 
     /// Whether it has a field of `State::BALANCING`.
-    #[doc(hidden)]
     pub fn sets_balancing(&self) -> bool {
         !is_default(&self.load_balancer) || !is_default(&self.udp.balancing) || self.affinity_group().is_some()
     }
 
     /// Whether it has a field of `State::CLUSTER_LIMITS`.
-    #[doc(hidden)]
     pub fn has_cluster_scope(&self) -> bool {
         let of_breaker = self.circuit_breaker.as_ref().map(|breaker| breaker.scope);
         self.load_balancer.scope == LimitScope::Cluster || of_breaker == Some(LimitScope::Cluster)

@@ -70,7 +70,6 @@ impl Authorization {
     }
 
     /// The compiled ACL in an `Arc`.
-    #[doc(hidden)]
     pub fn shared_filter(&self) -> Arc<SourceFilter> {
         Arc::new(self.filter())
     }

@@ -161,7 +161,6 @@ impl ConnectionRate {
 
 impl ClientConnection {
     /// Whether it has a field of `State::CLUSTER_LIMITS`.
-    #[doc(hidden)]
     pub fn has_cluster_scope(&self) -> bool {
         [self.connection_limit.scope, self.rate_limit.scope].contains(&LimitScope::Cluster)
     }

@@ -85,7 +85,6 @@ impl ClientTls {
     }
 
     /// Whether it has a field of `level::CONNECTION_SETTINGS`.
-    #[doc(hidden)]
     pub fn sets_parameters(&self) -> bool {
         self.min_version.or(self.max_version).is_some() || !self.ciphers.is_empty() || !self.ecdh_curves.is_empty()
     }

@@ -82,7 +82,6 @@ pub enum FrontendValidationMode {
 
 impl Gateway {
     /// The validation of client certificates at a port, and whether `perPort` names that port.
-    #[doc(hidden)]
     pub fn frontend_validation(&self, port: u16) -> Option<(&FrontendValidation, bool)> {
         let frontend = self.spec.tls.as_ref()?.frontend.as_ref()?;
         let named = frontend.per_port.iter().find(|named| named.port == port);
@@ -91,7 +90,6 @@ impl Gateway {
     }
 
     /// Every validation of client certificates, whatever its port.
-    #[doc(hidden)]
     pub fn frontend_validations(&self) -> impl Iterator<Item = &FrontendValidation> {
         let frontend = self.spec.tls.iter().filter_map(|tls| tls.frontend.as_ref());
         let configs = frontend.flat_map(|frontend| {
@@ -101,7 +99,6 @@ impl Gateway {
     }
 
     /// The Secret with the client certificate toward endpoints.
-    #[doc(hidden)]
     pub fn backend_certificate_ref(&self) -> Option<&SecretReference> {
         self.spec
             .tls

@@ -57,7 +57,6 @@ pub struct PassiveHealthCheck {
 
 impl PassiveHealthCheck {
     /// Converts to the data plane's settings.
-    #[doc(hidden)]
     pub fn settings(&self, panic_threshold: Option<u8>) -> Passive {
         let length = |span: &Option<GatewayDuration>| span.as_ref().map(GatewayDuration::length);
         let ejection = length(&self.base_ejection_time).unwrap_or(EJECTION_TIME);

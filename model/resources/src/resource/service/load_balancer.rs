@@ -21,7 +21,6 @@ impl Service {
     pub const ADDRESS_POOL: &'static str = "guideway.dev/address-pool";
 
     /// The value of a MetalLB annotation such as `address-pool`, unless it is blank.
-    #[doc(hidden)]
     pub fn metallb_annotation(&self, name: &str) -> Option<&str> {
         let annotations = &self.metadata.annotations;
         let values = METALLB_PREFIXES
@@ -34,7 +33,6 @@ impl Service {
     ///
     /// # Errors
     /// An entry is not a CIDR.
-    #[doc(hidden)]
     pub fn source_ranges(&self) -> Result<Vec<Network>, String> {
         let annotated = self.metadata.annotations.get(SOURCE_RANGES).map(|text| text.trim());
         let ranges: Vec<&str> = match (&self.spec.load_balancer_source_ranges[..], annotated) {
@@ -51,7 +49,6 @@ impl Service {
     }
 
     /// The source ranges as an ACL; `None` if every client may connect. Invalid ranges admit nobody.
-    #[doc(hidden)]
     pub fn source_filter(&self) -> Option<SourceFilter> {
         let ranges = match self.source_ranges() {
             Ok(ranges) if ranges.is_empty() => return None,
@@ -61,7 +58,6 @@ impl Service {
     }
 
     /// The affinity for `sessionAffinity: ClientIP`. Kubernetes uses the client's full address.
-    #[doc(hidden)]
     pub fn affinity(&self) -> Option<AffinityKind> {
         let config = self.spec.session_affinity_config.as_ref();
         let seconds = config.and_then(|config| config.client_ip.as_ref()?.timeout_seconds);

@@ -34,7 +34,6 @@ pub struct ServicePort {
 
 impl ServicePort {
     /// The port of an ExternalName Service's endpoints: `targetPort` if it is a number, or else `port`.
-    #[doc(hidden)]
     pub fn external_port(&self) -> u16 {
         match self.target_port {
             IntOrString::Int(number @ 1..) => u16::try_from(number).unwrap_or(self.port),

@@ -23,11 +23,6 @@ impl State {
         self.health.targets()
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `check_targets`")]
-    pub fn watched(&self) -> impl Iterator<Item = &CheckTarget> {
-        self.check_targets()
-    }
 
     /// Whether both states have the same health-check targets. O(1), with possible false negatives.
     pub fn watches_same(&self, other: &State) -> bool {
@@ -44,14 +39,8 @@ impl State {
         self.health.routes_of(watched)
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `routes_of_target`")]
-    pub fn routes_of_watched<'a>(&'a self, watched: &'a CheckTarget) -> impl Iterator<Item = &'a ObjectKey> {
-        self.routes_of_target(watched)
-    }
 
     /// The namespace whose share of the probes and reports a target uses.
-    #[doc(hidden)]
     pub fn namespace_of_target<'a>(&'a self, watched: &'a CheckTarget) -> &'a str {
         self.health.namespace_of(watched)
     }
@@ -145,11 +134,6 @@ impl State {
         self.health.check_targets_of(route)
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `check_targets_of`")]
-    pub fn watched_by(&self, route: &ObjectKey) -> Arc<BTreeSet<CheckTarget>> {
-        self.check_targets_of(route)
-    }
 
     fn update_health(&mut self, update: impl FnOnce(&mut Health, &mut Context<'_>)) {
         let mut cx = Context {

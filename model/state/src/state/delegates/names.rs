@@ -35,7 +35,6 @@ impl State {
     }
 
     /// [`State::hostnames`], each with the namespace whose share of the lookups it uses.
-    #[doc(hidden)]
     pub fn namespaced_hostnames(&self) -> impl Iterator<Item = (&str, &str)> {
         self.hostnames()
             .map(|name| (name, self.name_users().namespace_of(name)))
@@ -131,7 +130,6 @@ impl State {
     }
 
     /// The agreed addresses of each SRV group of a lookup key, by the group's key.
-    #[doc(hidden)]
     pub fn srv_groups(&self, lookup_key: &str) -> impl Iterator<Item = (&String, &Arc<[IpAddr]>)> {
         self.names.resolved().range(srv::groups_of(lookup_key))
     }

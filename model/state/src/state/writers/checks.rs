@@ -58,7 +58,6 @@ impl Checks {
 
 impl State {
     /// Whether a Backend has had no writer yet, and expects one within seconds.
-    #[doc(hidden)]
     pub fn awaits_first_writer(&self, key: &ObjectKey) -> bool {
         let is_pending = |target: &CheckTarget| self.first_check(target) == Some(FirstCheck::Pending);
         let mut routes = self.index.routes_of_backend.of(key);

@@ -27,7 +27,6 @@ pub struct OrphanedLeases {
 
 impl State {
     /// The orphaned leases of each namespace that has any.
-    #[doc(hidden)]
     pub fn orphaned_leases(&self) -> impl Iterator<Item = (&str, &OrphanedLeases)> {
         (self.orphaned_leases.iter()).map(|(namespace, leases)| (namespace.as_str(), leases))
     }

@@ -16,7 +16,6 @@ const SWITCHOVER_TIMEOUT_MS: u64 = 6_000;
 
 impl State {
     /// How long a switchover lasts without a step.
-    #[doc(hidden)]
     pub const SWITCHOVER_TIMEOUT: std::time::Duration = std::time::Duration::from_millis(SWITCHOVER_TIMEOUT_MS);
 
     pub(in crate::state) fn switch_over(
