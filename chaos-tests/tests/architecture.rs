@@ -219,7 +219,7 @@ const NEVER_SAYS: [(&str, &[&str], &str); 7] = [
         "maglev is pure",
     ),
     (
-        "consensus/identity/src",
+        "foundation/identity/src",
         &[
             "SystemTime",
             "Instant::now",
