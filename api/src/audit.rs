@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use guideway_model::admin_request::AdminRequest;
+use guideway_state::admin_request::AdminRequest;
 use tokio::sync::mpsc;
 
 use self::file::RotatedFile;
@@ -193,7 +193,6 @@ impl AuditLog {
         let slot = self.admit().await.map_err(|status| status.message().to_owned())?;
         Ok(Box::new(move |request| slot.write(Record::of_admin_request(&request))))
     }
-
 
     /// Logs that this node has rolled back a revision that was not confirmed. `failure` says why that was not done in full.
     pub async fn log_rollback(&self, revision: u64, index: u64, failure: Option<String>) {

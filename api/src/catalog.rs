@@ -2,7 +2,7 @@
 
 pub(crate) mod selector;
 
-use guideway_model::Kind;
+use guideway_resources::Kind;
 
 /// A served resource, as listed in discovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,9 +8,9 @@ pub(crate) mod session_cache;
 use std::sync::Arc;
 
 use guideway_identity::CookieKey;
-use guideway_model::State;
-use guideway_model::object::ObjectKey;
-use guideway_model::rbac::{Attributes, ResourceAttributes, authorize};
+use guideway_resources::ObjectKey;
+use guideway_state::State;
+use guideway_state::rbac::{Attributes, ResourceAttributes, authorize};
 
 use crate::audit::AuditLog;
 use crate::context::oidc_providers::OidcProviders;

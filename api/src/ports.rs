@@ -1,18 +1,19 @@
 //! The API's interface to the cluster. `node` implements it over consensus, and tests over an in-memory
-//! [`State`](guideway_model::State).
+//! [`State`](guideway_state::State).
 
 use std::collections::BTreeMap;
 use std::future::ready;
 
 use futures_util::future::BoxFuture;
-use guideway_model::meta::UnixMillis;
-use guideway_model::node::NodeView;
-use guideway_model::resource::{Rebalance, RebalanceStatus};
-use guideway_model::sealing::Sealer;
-use guideway_model::state::Applied;
-use guideway_model::trace::TraceQuery;
-use guideway_model::traffic::{ClosedQuery, StatsQuery};
-use guideway_model::{Command, NodeId, Outcome};
+use guideway_plan::NodeId;
+use guideway_plan::member::NodeView;
+use guideway_plan::trace::TraceQuery;
+use guideway_plan::traffic::{ClosedQuery, StatsQuery};
+use guideway_resources::meta::UnixMillis;
+use guideway_resources::resource::{Rebalance, RebalanceStatus};
+use guideway_resources::sealing::Sealer;
+use guideway_state::state::Applied;
+use guideway_state::{Command, Outcome};
 use tokio::sync::watch;
 
 mod audit;

@@ -12,10 +12,11 @@ use std::time::Duration;
 
 use crate::cluster::{MemoryCluster, ROOT, Server};
 use guideway_api::Limits;
-use guideway_model::command::Part;
-use guideway_model::meta::Uid;
-use guideway_model::object::FieldValidation;
-use guideway_model::{Command as Change, Kind, Object, ObjectKey, State};
+use guideway_resources::meta::Uid;
+use guideway_resources::object::FieldValidation;
+use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_state::command::Part;
+use guideway_state::{Command as Change, State};
 use serde_json::json;
 use switch::Switch;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};

@@ -11,7 +11,7 @@ use guideway_dataplane::core::session::{Event, Op, Ops, Session, Side, State};
 use guideway_dataplane::core::slab::{Key, Slab};
 use guideway_dataplane::core::time::Micros;
 use guideway_dataplane::core::wheel::{Link, Links, Wheel};
-use guideway_model::plan::Why;
+use guideway_plan::plan::Why;
 
 const TIMERS: u32 = 100_000;
 const FIRST: Attempt = Attempt {

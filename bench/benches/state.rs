@@ -7,12 +7,14 @@ use std::cell::LazyCell;
 use std::net::Ipv4Addr;
 
 use criterion::{BatchSize, BenchmarkId, Criterion, criterion_main};
-use guideway_model::command::Part;
-use guideway_model::meta::{Uid, UnixMillis};
-use guideway_model::node::NodeInfo;
-use guideway_model::object::FieldValidation;
-use guideway_model::plan::{self, ListenerService, Plan};
-use guideway_model::{Command, Kind, Object, Outcome, Proposal, State};
+use guideway_plan::node::NodeInfo;
+use guideway_plan::plan::{ListenerService, Plan};
+use guideway_resources::meta::{Uid, UnixMillis};
+use guideway_resources::object::FieldValidation;
+use guideway_resources::{Kind, Object};
+use guideway_state::command::Part;
+use guideway_state::plan;
+use guideway_state::{Command, Outcome, Proposal, State};
 use serde_json::{Value, json};
 
 /// Listeners of one Gateway; the Gateway API allows 64.

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use guideway_consensus::{Config, Consensus, Founding, Joining, Names, Tuning};
-use guideway_model::command::Command;
-use guideway_model::meta::Uid;
-use guideway_model::node::{Incarnation, NodeInfo, NodeStats};
-use guideway_model::object::Object;
-use guideway_model::resource::Namespace;
+use guideway_plan::node::{Incarnation, NodeInfo, NodeStats};
+use guideway_resources::Object;
+use guideway_resources::meta::Uid;
+use guideway_resources::resource::Namespace;
+use guideway_state::Command;
 
 const NODES: u8 = 3;
 
@@ -62,7 +62,7 @@ async fn start(directory: &Path) -> anyhow::Result<Vec<Consensus>> {
             metrics_url: String::new(),
             data_address: None,
             version: String::new(),
-            level: guideway_model::State::LEVEL,
+            level: guideway_state::State::LEVEL,
             witness: false,
         };
         let data_dir = directory.join(&facts.name);

@@ -14,8 +14,10 @@ pub(crate) mod restore;
 
 use std::path::{Path, PathBuf};
 
-use guideway_model::state::{Applied, SnapshotDecodeError};
-use guideway_model::{Kind, NodeId, Object, State};
+use guideway_plan::NodeId;
+use guideway_resources::{Kind, Object};
+use guideway_state::State;
+use guideway_state::state::{Applied, SnapshotDecodeError};
 use serde::{Deserialize, Serialize};
 
 /// Prefix of every backup, followed by the format version.
@@ -260,9 +262,9 @@ fn number(bytes: &[u8]) -> Option<(u32, &[u8])> {
 mod tests {
     use std::sync::Arc;
 
-    use guideway_model::command::{Command, Proposal};
-    use guideway_model::meta::{Uid, UnixMillis};
-    use guideway_model::node::NodeInfo;
+    use guideway_plan::node::NodeInfo;
+    use guideway_resources::meta::{Uid, UnixMillis};
+    use guideway_state::{Command, Proposal};
 
     use super::*;
 

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use guideway_model::Proposal;
-use guideway_model::node::{Incarnation, NodeInfo, NodeStats};
+use guideway_plan::node::{Incarnation, NodeInfo, NodeStats};
+use guideway_state::Proposal;
 
 use crate::config::audit::AdminAuditSink;
 use crate::identity::credentials::Names;

@@ -1,7 +1,7 @@
 //! The replicated log of a Guideway cluster: openraft on sled, the transport between nodes,
 //! membership, liveness and linearizable reads.
 //!
-//! The log drives [`guideway_model::State`]. This crate replicates commands and snapshots without interpreting them,
+//! The log drives [`guideway_state::State`]. This crate replicates commands and snapshots without interpreting them,
 //! except for membership and key rotation. [`Consensus`] is one running node. The leader stamps proposals with the
 //! median of the members' clocks (`src/raft/time.rs`).
 //!

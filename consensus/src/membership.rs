@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use guideway_model::NodeId;
-use guideway_model::command::Command;
+use guideway_plan::NodeId;
+use guideway_state::Command;
 use openraft::impls::BasicNode;
 use openraft::{ChangeMembers, ServerState};
 

@@ -15,11 +15,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use guideway_model::NodeId;
-use guideway_model::command::Command;
-use guideway_model::meta::UnixMillis;
-use guideway_model::node::NodeView;
-use guideway_model::state::Applied;
+use guideway_plan::NodeId;
+use guideway_plan::member::NodeView;
+use guideway_resources::meta::UnixMillis;
+use guideway_state::Command;
+use guideway_state::state::Applied;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -204,7 +204,7 @@ impl Consensus {
 
     /// Waits until this node can decrypt the Secrets of a state: at once, unless it has missed a key rotation. Gives up
     /// after some seconds.
-    pub async fn await_keys(&self, state: &guideway_model::State) {
+    pub async fn await_keys(&self, state: &guideway_state::State) {
         read::await_keys(&self.node.context, state).await;
     }
 
@@ -262,7 +262,6 @@ impl Consensus {
     pub async fn call_peer(&self, node: NodeId, request: Bytes, timeout: Duration) -> Result<Bytes, PeerRpcError> {
         self.node.components.rpc.call_peer(node, request, timeout).await
     }
-
 
     /// Transfers leadership to the most up-to-date live voter, preferring one that is not draining, and returns it once
     /// it is the leader. A draining node never transfers to another draining node.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_consensus::{Config, Consensus, Names, ProposeError, StoreHealth, Tuning};
-use guideway_model::node::{Incarnation, NodeStats};
+use guideway_plan::node::{Incarnation, NodeStats};
 use rustix::mount::{MountFlags, UnmountFlags};
 use tempfile::TempDir;
 
@@ -205,7 +205,7 @@ async fn full_disk_reports_store_failure() {
     // Membership commands bypass the space check, and eventually hit the full disk.
     eventually("the store fails", || async {
         drop(
-            node.propose(guideway_model::command::Command::NodeUp {
+            node.propose(guideway_state::Command::NodeUp {
                 node: node.node_id(),
                 incarnation: Incarnation(1),
                 facts: facts(&"n".repeat(100_000), SocketAddr::from(([127, 0, 0, 1], 1))),

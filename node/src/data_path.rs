@@ -15,12 +15,13 @@ use guideway_consensus::Consensus;
 use guideway_dataplane::{AcmeChallenges, ClusterLimits, DataPlane, FlowReplicas};
 use guideway_duties::eligibility::Offer;
 use guideway_forwarding::Forwarder;
-use guideway_model::ban::BanTable;
-use guideway_model::node::{DriverInfo, NodeId, NodeStats};
-use guideway_model::plan::{EndpointPhase, Route};
-use guideway_model::resource::AcmeChallenge;
-use guideway_model::state::Applied;
-use guideway_model::{Plan, State};
+use guideway_plan::Plan;
+use guideway_plan::ban::BanTable;
+use guideway_plan::node::{DriverInfo, NodeId, NodeStats};
+use guideway_plan::plan::{EndpointPhase, Route};
+use guideway_resources::resource::AcmeChallenge;
+use guideway_state::State;
+use guideway_state::state::Applied;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 pub(crate) use self::acme::{ChallengeState, ChallengeStates};
@@ -54,7 +55,7 @@ pub(crate) struct DataPath {
     offer: watch::Sender<Offer>,
     relay: watch::Sender<Option<mpsc::Sender<RelayRequest>>>,
     challenge_states: watch::Sender<ChallengeStates>,
-    host_problems_since: watch::Sender<Vec<(String, guideway_model::meta::UnixMillis)>>,
+    host_problems_since: watch::Sender<Vec<(String, guideway_resources::meta::UnixMillis)>>,
     /// The log index up to which this node serves the state, and has reported the results.
     served: watch::Sender<u64>,
     permits: Arc<Semaphore>,

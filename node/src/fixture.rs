@@ -1,9 +1,10 @@
 //! Builds replicated states for unit tests by applying commands.
 
-use guideway_model::meta::{Uid, UnixMillis};
-use guideway_model::node::{Incarnation, NodeId, NodeInfo};
-use guideway_model::object::{FieldValidation, Object};
-use guideway_model::{Command, Kind, Outcome, Proposal, State};
+use guideway_plan::node::{Incarnation, NodeId, NodeInfo};
+use guideway_resources::meta::{Uid, UnixMillis};
+use guideway_resources::object::FieldValidation;
+use guideway_resources::{Kind, Object};
+use guideway_state::{Command, Outcome, Proposal, State};
 use serde_json::{Value, json};
 
 /// The default timestamp of commands.

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use guideway_consensus::Consensus;
 use guideway_dataplane::DataPlane;
-use guideway_model::{Incarnation, NodeId};
+use guideway_plan::{Incarnation, NodeId};
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 

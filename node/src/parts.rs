@@ -5,10 +5,11 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use guideway_model::floating::Assignment;
-use guideway_model::pin::PinKey;
-use guideway_model::state::Applied;
-use guideway_model::{Plan, Proposal};
+use guideway_plan::Plan;
+use guideway_plan::floating::Assignment;
+use guideway_plan::pin::PinKey;
+use guideway_state::Proposal;
+use guideway_state::state::Applied;
 
 /// Hooks between the log, the API, the data plane and the cluster. The defaults change nothing.
 pub trait Parts: Send + Sync {

@@ -24,17 +24,19 @@ use guideway_api::ports::{AuditPage, AuditQuery, DiagnosticFiles, RolloutQuery, 
 use guideway_consensus::Consensus;
 use guideway_duties::eligibility::{Offer, QUERY_INTERVAL, Query};
 use guideway_duties::rebalance::{Closes, NodeCount};
-use guideway_model::health::{CheckTarget, Met};
-use guideway_model::impact::EffectCounts;
-use guideway_model::meta::Uid;
-use guideway_model::resource::AcmeChallenge;
-use guideway_model::session::{
+use guideway_plan::health::{CheckTarget, Met};
+use guideway_plan::session::{
     LocalSessionId, Sampling, SessionDetail, SessionEventQuery, SessionEvents, SessionPage, SessionQuery,
 };
-use guideway_model::trace::TraceQuery;
-use guideway_model::traffic::{ClosedQuery, ClosedSession, Stats, StatsQuery};
-use guideway_model::user_event::UserEvent;
-use guideway_model::{Command, Incarnation, NodeId, ObjectKey};
+use guideway_plan::trace::TraceQuery;
+use guideway_plan::traffic::{ClosedQuery, ClosedSession, Stats, StatsQuery};
+use guideway_plan::{Incarnation, NodeId};
+use guideway_resources::ObjectKey;
+use guideway_resources::meta::Uid;
+use guideway_resources::resource::AcmeChallenge;
+use guideway_state::Command;
+use guideway_state::impact::EffectCounts;
+use guideway_state::user_event::UserEvent;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::client::RpcClient;

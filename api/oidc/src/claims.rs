@@ -4,8 +4,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use guideway_model::meta::Timestamp;
-use guideway_model::resource::OidcProvider;
+use guideway_resources::meta::Timestamp;
+use guideway_resources::resource::OidcProvider;
 use serde_json::{Map, Value};
 
 use crate::error::IdTokenError;

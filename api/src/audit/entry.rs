@@ -1,6 +1,6 @@
 //! Wire type of an audit log line, which is also the body of an `AuditRecord`.
 
-use guideway_model::meta::Timestamp;
+use guideway_resources::meta::Timestamp;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use guideway_model::fair;
+use guideway_plan::fair;
 
 /// Maximum lines per window for one user and address. Further ones are only counted.
 pub(super) const MAX_LINES_PER_CALLER: u32 = 50;

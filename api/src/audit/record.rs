@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use axum::http::StatusCode;
-use guideway_model::admin_request::AdminRequest;
+use guideway_state::admin_request::AdminRequest;
 
 use super::entry::{AuditEntry, EntryOutcome, EntryType};
 use super::rate_limit::{CallerKey, MAX_LINES, MAX_LINES_PER_CALLER};

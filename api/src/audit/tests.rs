@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use guideway_model::meta::Timestamp;
+use guideway_resources::meta::Timestamp;
 
 use super::*;
 use crate::ports::AuditTest;

@@ -6,7 +6,7 @@ pub(crate) mod origin;
 use std::sync::Arc;
 
 use axum::http::{HeaderMap, Method, Uri};
-use guideway_model::State;
+use guideway_state::State;
 
 use crate::auth::oidc::{bearer, revalidation};
 use crate::context::Server;

@@ -2,11 +2,12 @@
 
 mod watch;
 
-use guideway_model::outcome::{Cause, CauseReason};
-use guideway_model::rbac::{self, Attributes, GrantRefusal, ResourceAttributes, authorize};
-use guideway_model::resource::OidcProvider;
-use guideway_model::{Kind, Object, State};
 use guideway_oidc::TENANT_GROUP_PREFIX;
+use guideway_resources::resource::OidcProvider;
+use guideway_resources::validation::{Cause, CauseReason};
+use guideway_resources::{Kind, Object};
+use guideway_state::State;
+use guideway_state::rbac::{self, Attributes, GrantRefusal, ResourceAttributes, authorize};
 
 use crate::catalog::{Resource, Source, Verb};
 use crate::context::Server;

@@ -11,8 +11,9 @@ use axum::extract::{Request, State};
 use axum::http::header::{CACHE_CONTROL, SET_COOKIE};
 use axum::http::{HeaderMap, HeaderValue, Response, StatusCode};
 use axum::response::IntoResponse;
-use guideway_model::command::Part;
-use guideway_model::{Command, Object};
+use guideway_resources::Object;
+use guideway_state::Command;
+use guideway_state::command::Part;
 use serde_json::{Value, json};
 
 use crate::audit::{Event, Record};

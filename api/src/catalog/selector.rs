@@ -3,7 +3,7 @@
 mod fields;
 mod labels;
 
-use guideway_model::meta::ObjectMeta;
+use guideway_resources::meta::ObjectMeta;
 
 use self::fields::FieldSelector;
 pub(crate) use self::fields::{FieldSelectorError, FieldTerm, split_unescaped, terms};

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use guideway_model::State;
-use guideway_model::resource::OidcProvider;
 use guideway_oidc::{CachedProvider, ProviderError};
+use guideway_resources::resource::OidcProvider;
+use guideway_state::State;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::http::metrics;

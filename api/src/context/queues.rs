@@ -3,7 +3,7 @@
 //! The Raft log and the peer RPCs serve requests in order of arrival. Each tenant, or user outside one, has only a few requests there at
 //! a time, so the others wait behind those and not behind its backlog. Administrators do not queue. The request timeout bounds the wait.
 
-use guideway_model::Command;
+use guideway_state::Command;
 
 use crate::audit::Slot;
 use crate::context::{Server, is_administrator};

@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use guideway_model::session::{SessionId, SessionPage, SessionQuery, SessionRow};
-use guideway_model::{NodeId, State};
+use guideway_plan::NodeId;
+use guideway_plan::session::{SessionId, SessionPage, SessionQuery, SessionRow};
+use guideway_state::State;
 use tokio::sync::Mutex;
 
 use crate::http::names::{MISSING, unresponsive_warning};
@@ -153,7 +154,7 @@ fn rates(row: &SessionRow, before: Option<&[u64; 2]>, rate_window: Option<Durati
 #[derive(Default)]
 struct Interner {
     routes: BTreeSet<Arc<str>>,
-    listeners: BTreeSet<Arc<guideway_model::plan::ListenerName>>,
+    listeners: BTreeSet<Arc<guideway_plan::plan::ListenerName>>,
 }
 
 impl Interner {

@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::http::HeaderMap;
 use axum::http::header::CONTENT_TYPE;
 use bytes::{Bytes, BytesMut};
-use guideway_model::object::FieldValidation;
+use guideway_resources::object::FieldValidation;
 use http_body_util::BodyExt;
 use serde_json::Value;
 

@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use guideway_model::meta::Timestamp;
+use guideway_resources::meta::Timestamp;
 
 /// The wall-clock time. Writes are ordered by resource version, never by this.
 pub(crate) fn now() -> Timestamp {

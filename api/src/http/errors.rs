@@ -1,8 +1,7 @@
 //! Converts cluster errors to Kubernetes `Status` responses.
 
-use guideway_model::object::ObjectKey;
-use guideway_model::outcome::Refusal;
-use guideway_model::{Object, Outcome};
+use guideway_resources::{Object, ObjectKey};
+use guideway_state::{Outcome, Refusal};
 
 use crate::catalog::Resource;
 use crate::http::status::Status;

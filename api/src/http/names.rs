@@ -1,8 +1,9 @@
 //! Names of nodes and routes, for responses and warnings.
 
-use guideway_model::meta::Uid;
-use guideway_model::node::Protocol;
-use guideway_model::{NodeId, State};
+use guideway_plan::NodeId;
+use guideway_plan::node::Protocol;
+use guideway_resources::meta::Uid;
+use guideway_state::State;
 
 /// A member's name, or its ID if it was removed.
 pub(crate) fn node_name(state: &State, id: NodeId) -> String {

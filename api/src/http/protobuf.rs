@@ -6,8 +6,8 @@ mod access;
 mod tables;
 mod wire;
 
-use guideway_model::meta::Timestamp;
-use guideway_model::resource::Blob;
+use guideway_resources::meta::Timestamp;
+use guideway_resources::resource::Blob;
 use serde_json::{Map, Value, json};
 
 use self::tables::{Field, Kind, Message};

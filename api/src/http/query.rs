@@ -5,8 +5,8 @@ use std::time::Duration;
 use axum::extract::Query;
 use axum::http::header::USER_AGENT;
 use axum::http::{HeaderMap, Uri};
-use guideway_model::meta::ObjectMeta;
-use guideway_model::object::FieldValidation;
+use guideway_resources::meta::ObjectMeta;
+use guideway_resources::object::FieldValidation;
 
 use crate::catalog::selector::Selector;
 use crate::http::status::Status;

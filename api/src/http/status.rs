@@ -6,7 +6,7 @@ use axum::body::Body;
 use axum::http::header::{ALLOW, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, Response, StatusCode};
 use axum::response::IntoResponse;
-use guideway_model::outcome::{Cause, CauseReason};
+use guideway_resources::validation::{Cause, CauseReason};
 use serde_json::{Map, Value, json};
 
 use crate::catalog::Resource;

@@ -1,6 +1,6 @@
 //! Components of a document: the model's schemas, list types, and how strategic merge treats their arrays.
 
-use guideway_model::schema;
+use guideway_resources::schema;
 use serde_json::{Map, Value, json};
 
 use super::computed;

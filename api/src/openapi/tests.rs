@@ -77,12 +77,12 @@ fn every_field_has_type_and_description() {
         }
     }
     let mut errors = Vec::new();
-    for kind in guideway_model::Kind::all() {
+    for kind in guideway_resources::Kind::all() {
         let resource = crate::catalog::Resource::stored(kind);
         for version in resource.versions() {
             let document = parsed(&path_of(resource.group, version));
             let schemas = document["components"]["schemas"].as_object().expect("schemas");
-            let root = guideway_model::schema::component_name(kind, version);
+            let root = guideway_resources::schema::component_name(kind, version);
             assert!(
                 schemas.contains_key(&root) && schemas.contains_key(&format!("{root}List")),
                 "{root}"

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use guideway_model::command::Part;
-use guideway_model::meta::Timestamp;
+use guideway_resources::meta::Timestamp;
+use guideway_state::command::Part;
 use serde_json::Value;
 
 use super::config::part_of;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use guideway_model::command::Part;
+use guideway_state::command::Part;
 use serde_json::{Map, Value};
 
 use super::defaults::default_atomic_values;

@@ -1,6 +1,6 @@
 //! Fields that an apply would take from another manager.
 
-use guideway_model::meta::ManagedFieldsOperation;
+use guideway_resources::meta::ManagedFieldsOperation;
 
 use super::fields::Fields;
 use super::managers::{Manager, Owned};

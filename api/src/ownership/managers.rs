@@ -3,8 +3,8 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use guideway_model::command::Part;
-use guideway_model::meta::{FieldsType, FieldsV1, ManagedFieldsEntry, ManagedFieldsOperation, Timestamp};
+use guideway_resources::meta::{FieldsType, FieldsV1, ManagedFieldsEntry, ManagedFieldsOperation, Timestamp};
+use guideway_state::command::Part;
 use serde_json::{Value, json};
 
 use super::config::part_of;

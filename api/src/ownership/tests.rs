@@ -2,9 +2,9 @@
 
 mod properties;
 
-use guideway_model::command::Part;
-use guideway_model::meta::Timestamp;
-use guideway_model::{Kind, schema};
+use guideway_resources::meta::Timestamp;
+use guideway_resources::{Kind, schema};
+use guideway_state::command::Part;
 use serde_json::{Value, json};
 
 use super::*;

@@ -1,8 +1,8 @@
 //! The API's interface to the nodes' audit logs.
 
 use futures_util::future::BoxFuture;
-use guideway_model::NodeId;
-use guideway_model::meta::Timestamp;
+use guideway_plan::NodeId;
+use guideway_resources::meta::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 

@@ -1,8 +1,8 @@
 //! The API's interface to the nodes' health check results.
 
 use futures_util::future::BoxFuture;
-use guideway_model::NodeId;
-use guideway_model::health::{CheckTarget, Met};
+use guideway_plan::NodeId;
+use guideway_plan::health::{CheckTarget, Met};
 
 /// Queries the nodes' health check results. Implementations time out each node after a few seconds.
 pub trait Probes: Send + Sync + 'static {

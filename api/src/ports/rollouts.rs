@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use guideway_model::ObjectKey;
-use guideway_model::diagnosis::Finding;
+use guideway_plan::diagnosis::Finding;
+use guideway_resources::ObjectKey;
 use serde::{Deserialize, Serialize};
 
 /// Asks a node whether it serves a change.
@@ -27,7 +27,7 @@ pub struct RouteObservation {
     pub probe: Option<Result<(), String>>,
     /// The failures in the window.
     pub failures: Vec<Finding>,
-    /// Their denominators, indexed by [`Basis`](guideway_model::diagnosis::Basis).
+    /// Their denominators, indexed by [`Basis`](guideway_plan::diagnosis::Basis).
     pub totals: Vec<u64>,
 }
 
@@ -37,5 +37,5 @@ pub struct FoundRollout {
     /// For each node that serves the change and has reported its results, one element per route.
     pub nodes: Vec<Vec<RouteObservation>>,
     /// The other live nodes.
-    pub behind: Vec<guideway_model::NodeId>,
+    pub behind: Vec<guideway_plan::NodeId>,
 }

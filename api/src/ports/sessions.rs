@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use guideway_model::impact::EffectCounts;
-use guideway_model::session::{
+use guideway_plan::session::{
     Sampling, SessionDetail, SessionEvents, SessionFilter, SessionId, SessionPage, SessionQuery, WatchCursors,
 };
-use guideway_model::{Command, NodeId, Plan};
+use guideway_plan::{NodeId, Plan};
+use guideway_state::Command;
+use guideway_state::impact::EffectCounts;
 
 /// Queries the nodes' sessions. Implementations time out each node after a few seconds.
 pub trait Sessions: Send + Sync + 'static {

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use guideway_model::NodeId;
-use guideway_model::meta::{Timestamp, UnixMillis};
+use guideway_plan::NodeId;
+use guideway_resources::meta::{Timestamp, UnixMillis};
 
 /// How old a node's state is, and what the node knows without the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

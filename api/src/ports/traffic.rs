@@ -1,9 +1,9 @@
 //! A node's report of traffic statistics and closed sessions.
 
-use guideway_model::NodeId;
-use guideway_model::traffic::{ClosedSession, Stats};
+use guideway_plan::NodeId;
+use guideway_plan::traffic::{ClosedSession, Stats};
 
-/// The responses to a [`StatsQuery`](guideway_model::traffic::StatsQuery).
+/// The responses to a [`StatsQuery`](guideway_plan::traffic::StatsQuery).
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FoundStats {
     /// For each node that responded, one element per key.
@@ -12,7 +12,7 @@ pub struct FoundStats {
     pub silent: Vec<NodeId>,
 }
 
-/// The merged responses to a [`ClosedQuery`](guideway_model::traffic::ClosedQuery).
+/// The merged responses to a [`ClosedQuery`](guideway_plan::traffic::ClosedQuery).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FoundClosed {
     /// Newest first.

@@ -1,8 +1,8 @@
 //! The API's interface to the user Events that nodes keep.
 
 use futures_util::future::BoxFuture;
-use guideway_model::NodeId;
-use guideway_model::user_event::{About, Act, UserEvent};
+use guideway_plan::NodeId;
+use guideway_state::user_event::{About, Act, UserEvent};
 
 /// Records and queries user-action Events. Implementations time out each node after a few seconds.
 pub trait UserEvents: Send + Sync + 'static {

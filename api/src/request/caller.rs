@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use guideway_identity::UserIdentity;
-use guideway_model::rbac::User;
+use guideway_state::rbac::User;
 
 use crate::http::connections::Connection;
 use crate::request::credential::Credential;

@@ -8,8 +8,8 @@ use std::time::Duration;
 use axum::http::header::COOKIE;
 use axum::http::{HeaderMap, HeaderValue};
 use guideway_identity::CookieKey;
-use guideway_model::meta::Timestamp;
-use guideway_model::resource::ApiToken;
+use guideway_resources::meta::Timestamp;
+use guideway_resources::resource::ApiToken;
 
 use crate::http::limits::Limits;
 

@@ -3,10 +3,10 @@
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
 use guideway_identity::{ApiToken, Digest, UserIdentity};
-use guideway_model::meta::{Timestamp, Uid};
-use guideway_model::object::ObjectKey;
-use guideway_model::rbac::User;
-use guideway_model::{Kind, Object, State, resource};
+use guideway_resources::meta::{Timestamp, Uid};
+use guideway_resources::{Kind, Object, ObjectKey, resource};
+use guideway_state::State;
+use guideway_state::rbac::User;
 
 use super::cookie::Cookie;
 use super::oidc;

@@ -1,7 +1,8 @@
 //! Ties credentials to the OIDCProvider that vouched for them, so that they end when it changes.
 
-use guideway_model::resource::{ApiToken, OidcProvider};
-use guideway_model::{Kind, Object, State};
+use guideway_resources::resource::{ApiToken, OidcProvider};
+use guideway_resources::{Kind, Object};
+use guideway_state::State;
 
 use crate::http::auth_failure::Refused;
 use crate::http::metrics::AuthFailureKind;

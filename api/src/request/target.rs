@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use axum::http::Method;
-use guideway_model::Kind;
-use guideway_model::command::Part;
-use guideway_model::object::ObjectKey;
+use guideway_resources::{Kind, ObjectKey};
+use guideway_state::command::Part;
 
 use crate::catalog::{Resource, STATUS_VERBS, Verb, api_version};
 use crate::http::status::Status;

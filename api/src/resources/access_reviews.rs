@@ -3,9 +3,9 @@
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_model::State;
-use guideway_model::outcome::{Cause, CauseReason};
-use guideway_model::rbac::{Attributes, ResourceAttributes, User, authorize, held};
+use guideway_resources::validation::{Cause, CauseReason};
+use guideway_state::State;
+use guideway_state::rbac::{Attributes, ResourceAttributes, User, authorize, held};
 use serde_json::json;
 
 use crate::catalog::AccessReview;

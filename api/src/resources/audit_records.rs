@@ -10,8 +10,9 @@ use std::collections::BTreeMap;
 
 use axum::body::Body;
 use axum::http::Response;
-use guideway_model::meta::Timestamp;
-use guideway_model::{NodeId, State};
+use guideway_plan::NodeId;
+use guideway_resources::meta::Timestamp;
+use guideway_state::State;
 use serde_json::Value;
 
 use crate::catalog::selector::FieldTerm;
@@ -148,7 +149,7 @@ fn ago(seconds: i64) -> Timestamp {
 
 /// Parses `since` as a duration before now or as a timestamp.
 fn parse_since(term: &FieldTerm) -> Result<Timestamp, Status> {
-    let duration = guideway_model::duration::parse(&term.value);
+    let duration = guideway_resources::duration::parse(&term.value);
     let timestamp = match duration {
         Some(duration) => Some(ago(i64::try_from(duration.as_secs()).unwrap_or(i64::MAX))),
         None => serde_json::from_value(Value::from(term.value.as_str())).ok(),

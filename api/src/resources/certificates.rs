@@ -3,10 +3,9 @@
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_model::certificate::certificate_info;
-use guideway_model::kind::Kind;
-use guideway_model::object::{Object, ObjectKey};
-use guideway_model::resource::Secret;
+use guideway_resources::certificate::certificate_info;
+use guideway_resources::resource::Secret;
+use guideway_resources::{Kind, Object, ObjectKey};
 use serde_json::Value;
 
 use crate::context::Server;

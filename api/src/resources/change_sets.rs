@@ -8,10 +8,10 @@ use std::ops::RangeInclusive;
 
 use axum::body::Body;
 use axum::http::Response;
-use guideway_model::command::Part;
-use guideway_model::object::ObjectKey;
-use guideway_model::outcome::{Cause, CauseReason};
-use guideway_model::{Command, Kind, Object, State, duration};
+use guideway_resources::validation::{Cause, CauseReason};
+use guideway_resources::{Kind, Object, ObjectKey, duration};
+use guideway_state::command::Part;
+use guideway_state::{Command, State};
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -3,10 +3,10 @@
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_model::State;
-use guideway_model::meta::Timestamp;
-use guideway_model::node::Protocol;
-use guideway_model::traffic::{AddressMatch, ClosedField, ClosedId, ClosedQuery, ClosedSession, NameMatch, Outcome};
+use guideway_plan::node::Protocol;
+use guideway_plan::traffic::{AddressMatch, ClosedField, ClosedId, ClosedQuery, ClosedSession, NameMatch, Outcome};
+use guideway_resources::meta::Timestamp;
+use guideway_state::State;
 use serde_json::Value;
 
 use crate::catalog::selector::FieldTerm;

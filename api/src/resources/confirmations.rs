@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_model::{Command, ObjectKey, Outcome, Refusal, State, serving};
+use guideway_resources::ObjectKey;
+use guideway_state::{Command, Outcome, Refusal, State, serving};
 
 use crate::audit::{Event, Record};
 use crate::auth::authorization;

@@ -2,8 +2,8 @@
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_model::object::FieldValidation;
-use guideway_model::outcome::{Cause, CauseReason};
+use guideway_resources::object::FieldValidation;
+use guideway_resources::validation::{Cause, CauseReason};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};

@@ -4,8 +4,8 @@
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_model::resource::GATEWAY_GROUP;
-use guideway_model::{Kind, schema};
+use guideway_resources::resource::GATEWAY_GROUP;
+use guideway_resources::{Kind, schema};
 use serde_json::{Value, json};
 
 use crate::http::query::Parameters;

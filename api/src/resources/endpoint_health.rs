@@ -5,11 +5,12 @@ use std::net::SocketAddr;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_model::State;
-use guideway_model::health::{CheckTarget, Probe, Verdict};
-use guideway_model::meta::{Timestamp, Uid, UnixMillis};
-use guideway_model::node::NodeRecord;
-use guideway_model::object::ObjectKey;
+use guideway_plan::health::{CheckTarget, Probe};
+use guideway_plan::member::NodeRecord;
+use guideway_resources::ObjectKey;
+use guideway_resources::meta::{Timestamp, Uid, UnixMillis};
+use guideway_state::State;
+use guideway_state::state::Verdict;
 use serde_json::Value;
 
 use crate::context::Server;
@@ -257,7 +258,7 @@ impl Row<'_> {
 }
 
 /// A live node's vote. A node that agrees with a healthy status casts none.
-fn node_vote(record: &NodeRecord, health: &Verdict, vote: Option<&guideway_model::health::Vote>) -> NodeHealth {
+fn node_vote(record: &NodeRecord, health: &Verdict, vote: Option<&guideway_state::state::Vote>) -> NodeHealth {
     NodeHealth {
         name: record.facts.name.clone(),
         vote: match vote {

@@ -9,11 +9,13 @@ mod writers;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_model::diagnosis::{advice, explain};
-use guideway_model::meta::{Timestamp, UnixMillis};
-use guideway_model::state::{DEFAULT_NAMESPACE, Event, Happening, Sighting};
-use guideway_model::user_event::{About, Act, UserEvent, UserEvents};
-use guideway_model::{NodeId, Object, State};
+use guideway_plan::NodeId;
+use guideway_plan::diagnosis::{advice, explain};
+use guideway_resources::Object;
+use guideway_resources::meta::{Timestamp, UnixMillis};
+use guideway_state::State;
+use guideway_state::state::{DEFAULT_NAMESPACE, Event, Happening, Sighting};
+use guideway_state::user_event::{About, Act, UserEvent, UserEvents};
 use serde_json::Value;
 
 use crate::context::Server;

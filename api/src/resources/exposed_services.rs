@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use axum::body::Body;
 use axum::http::{HeaderMap, Response, StatusCode};
 use guideway_expose::{KINDS, LABEL};
-use guideway_model::{Kind, Object, ObjectKey, State, serving};
+use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_state::{State, serving};
 use serde_json::Value;
 
 use crate::auth::authorization;

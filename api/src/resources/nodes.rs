@@ -6,10 +6,12 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_model::meta::{ObjectMeta, Timestamp};
-use guideway_model::node::{BindAddress, BindResult, NodeView, Role};
-use guideway_model::resource::Announce;
-use guideway_model::{NodeId, State};
+use guideway_plan::NodeId;
+use guideway_plan::member::NodeView;
+use guideway_plan::node::{BindAddress, BindResult, Role};
+use guideway_resources::meta::{ObjectMeta, Timestamp};
+use guideway_resources::resource::Announce;
+use guideway_state::State;
 use serde_json::Value;
 
 use crate::context::Server;

@@ -10,10 +10,11 @@ use std::collections::BTreeMap;
 
 use axum::body::Body;
 use axum::http::Response;
-use guideway_model::plan::{Listener, ListenerService, Plan};
-use guideway_model::rbac::{Attributes, ResourceAttributes, authorize};
-use guideway_model::trace::{TraceFilter, TraceQuery};
-use guideway_model::{NodeId, State};
+use guideway_plan::NodeId;
+use guideway_plan::plan::{Listener, ListenerService, Plan};
+use guideway_plan::trace::{TraceFilter, TraceQuery};
+use guideway_state::State;
+use guideway_state::rbac::{Attributes, ResourceAttributes, authorize};
 
 use self::spec::{Cursors, Spec};
 use crate::context::Server;

@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_model::State;
-use guideway_model::flow::FlowParts;
-use guideway_model::object::ObjectKey;
-use guideway_model::pin::{Hold, PinKey, PoolNumber};
+use guideway_plan::flow::FlowParts;
+use guideway_plan::pin::{Hold, PinKey, PoolNumber};
+use guideway_resources::ObjectKey;
+use guideway_state::State;
 use serde_json::Value;
 
 use crate::context::Server;

@@ -10,9 +10,10 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_model::object::ObjectKey;
-use guideway_model::plan::{self, ListenerName, ListenerService, Plan, Pool, Route};
-use guideway_model::{Kind, Object, State};
+use guideway_plan::plan::{ListenerName, ListenerService, Plan, Pool, Route};
+use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_state::State;
+use guideway_state::plan;
 use serde_json::Value;
 
 use crate::context::Server;
@@ -47,7 +48,7 @@ pub(crate) struct RoutePool {
     listeners: Vec<ListenerName>,
     /// The listeners' explicit bind addresses.
     addresses: BTreeSet<IpAddr>,
-    range: Option<guideway_model::resource::PortRange>,
+    range: Option<guideway_resources::resource::PortRange>,
     /// The NAT source addresses of the cluster.
     sources: Arc<[IpAddr]>,
 }

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use guideway_model::meta::Timestamp;
-use guideway_model::node::NodeView;
-use guideway_model::problems::{self, Entry, Severity};
+use guideway_plan::member::NodeView;
+use guideway_resources::meta::Timestamp;
+use guideway_state::problems::{self, Entry, Severity};
 use serde_json::Value;
 
 use crate::auth::authorization;

@@ -7,12 +7,14 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::Response;
-use guideway_model::node::Protocol;
-use guideway_model::object::FieldValidation;
-use guideway_model::outcome::{Cause, CauseReason, Refusal};
-use guideway_model::plan::{self, ListenerName, ListenerService, Plan};
-use guideway_model::review::{Review, ReviewListener, ReviewRequest, review_for};
-use guideway_model::{Object, State};
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::{ListenerName, ListenerService, Plan};
+use guideway_resources::Object;
+use guideway_resources::object::FieldValidation;
+use guideway_resources::validation::{Cause, CauseReason};
+use guideway_state::plan;
+use guideway_state::review::{Review, ReviewListener, ReviewRequest, review_for};
+use guideway_state::{Refusal, State};
 use serde_json::Value;
 
 use crate::auth::authorization;

@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::Response;
-use guideway_model::history::{Action, Revision, comparable_manifests, is_recorded, originals};
-use guideway_model::meta::Timestamp;
-use guideway_model::sealing::Sealer;
-use guideway_model::{Object, ObjectKey, State, sealing};
+use guideway_resources::meta::Timestamp;
+use guideway_resources::sealing::{self, Sealer};
+use guideway_resources::{Object, ObjectKey};
+use guideway_state::State;
+use guideway_state::history::{Action, Revision, comparable_manifests, is_recorded, originals};
 use serde_json::Value;
 
 use self::visibility::Visibility;

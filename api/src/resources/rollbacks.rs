@@ -11,8 +11,9 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::Response;
-use guideway_model::outcome::{Cause, CauseReason};
-use guideway_model::{Command, Object, ObjectKey, Refusal, State};
+use guideway_resources::validation::{Cause, CauseReason};
+use guideway_resources::{Object, ObjectKey};
+use guideway_state::{Command, Refusal, State};
 use serde_json::Value;
 
 use self::plan::{Plan, Request, Step};

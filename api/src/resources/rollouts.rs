@@ -9,9 +9,10 @@ use std::collections::BTreeSet;
 
 use axum::body::Body;
 use axum::http::Response;
-use guideway_model::outcome::{Cause, CauseReason};
-use guideway_model::rbac::{Attributes, ResourceAttributes, authorize};
-use guideway_model::{Kind, ObjectKey, State, serving};
+use guideway_resources::validation::{Cause, CauseReason};
+use guideway_resources::{Kind, ObjectKey};
+use guideway_state::rbac::{Attributes, ResourceAttributes, authorize};
+use guideway_state::{State, serving};
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -12,8 +12,9 @@ use std::collections::BTreeSet;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_model::session::{Sampling, SessionDetail, SessionId};
-use guideway_model::{NodeId, State};
+use guideway_plan::NodeId;
+use guideway_plan::session::{Sampling, SessionDetail, SessionId};
+use guideway_state::State;
 use serde_json::{Value, json};
 
 use crate::audit::{Event, Record};

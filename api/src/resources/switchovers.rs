@@ -2,9 +2,10 @@
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_model::command::SwitchoverStep;
-use guideway_model::outcome::{Cause, CauseReason};
-use guideway_model::{Command, Kind, Object, ObjectKey, Outcome, Proposal, Refusal, State};
+use guideway_resources::validation::{Cause, CauseReason};
+use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_state::command::SwitchoverStep;
+use guideway_state::{Command, Outcome, Proposal, Refusal, State};
 
 use crate::audit::{Event, Record};
 use crate::catalog::Verb;

@@ -5,10 +5,13 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_model::meta::Timestamp;
-use guideway_model::serving::{self, Problem};
-use guideway_model::traffic::{History, Item, Key, RouteName, Stats, StatsQuery, Window, inventory_with};
-use guideway_model::{NodeId, State, duration};
+use guideway_plan::NodeId;
+use guideway_plan::traffic::{History, Key, RouteName, Stats, StatsQuery, Window};
+use guideway_resources::duration;
+use guideway_resources::meta::Timestamp;
+use guideway_state::State;
+use guideway_state::inventory::{Item, inventory_with};
+use guideway_state::serving::{self, Problem};
 use serde_json::Value;
 
 use crate::catalog::selector::FieldTerm;

@@ -28,8 +28,8 @@ pub(crate) mod traffic_stats;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use guideway_model::node::Protocol;
-use guideway_model::plan::{ListenerName, Why};
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::{ListenerName, Why};
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::de::DeserializeOwned;

@@ -3,10 +3,11 @@
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_model::command::Part;
-use guideway_model::meta::Uid;
-use guideway_model::object::{FieldValidation, ObjectKey};
-use guideway_model::{Command, Kind, Object, State};
+use guideway_resources::meta::Uid;
+use guideway_resources::object::FieldValidation;
+use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_state::command::Part;
+use guideway_state::{Command, State};
 use serde_json::Value;
 use uuid::Uuid;
 

@@ -1,9 +1,9 @@
 //! Decodes the object of a write, with the path's fields and its preconditions.
 
-use guideway_model::meta::{ObjectMeta, Uid};
-use guideway_model::object::FieldValidation;
-use guideway_model::outcome::{Cause, CauseReason};
-use guideway_model::{Kind, Object};
+use guideway_resources::meta::{ObjectMeta, Uid};
+use guideway_resources::object::FieldValidation;
+use guideway_resources::validation::{Cause, CauseReason};
+use guideway_resources::{Kind, Object};
 use serde_json::{Map, Value};
 
 use crate::catalog::{Resource, api_version};

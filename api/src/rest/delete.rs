@@ -5,9 +5,10 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use guideway_model::meta::{ObjectMeta, Uid};
-use guideway_model::object::{FieldValidation, ObjectKey};
-use guideway_model::{Command, Kind, Object};
+use guideway_resources::meta::{ObjectMeta, Uid};
+use guideway_resources::object::FieldValidation;
+use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_state::Command;
 use serde_json::{Value, json};
 
 use crate::context::Server;

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
-use guideway_model::history::Action;
-use guideway_model::impact::{Deadlines, EffectCounts, Impact, impact};
-use guideway_model::meta::UnixMillis;
-use guideway_model::serving::ChangeEffect;
-use guideway_model::{Command, Object, Outcome, Proposal, State, plan};
+use guideway_resources::Object;
+use guideway_resources::meta::UnixMillis;
+use guideway_state::history::Action;
+use guideway_state::impact::{Deadlines, EffectCounts, Impact, impact};
+use guideway_state::plan;
+use guideway_state::serving::ChangeEffect;
+use guideway_state::{Command, Outcome, Proposal, State};
 
 use crate::context::Server;
 use crate::http::blocking::blocking;

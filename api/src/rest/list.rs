@@ -9,7 +9,8 @@ use axum::body::Body;
 use axum::http::Response;
 use bytes::Bytes;
 use futures_util::stream;
-use guideway_model::{Kind, Object, State};
+use guideway_resources::{Kind, Object};
+use guideway_state::State;
 use serde_json::{Map, Value};
 
 use crate::context::Server;

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_model::command::Part;
-use guideway_model::history::{Frontend, Unconfirmed};
-use guideway_model::meta::UnixMillis;
-use guideway_model::serving::{ChangeEffect, removed_frontends, route_name};
-use guideway_model::traffic::{Key, Stats, StatsQuery};
-use guideway_model::{Command, Kind, ObjectKey, Outcome, State};
+use guideway_plan::traffic::{Key, Stats, StatsQuery};
+use guideway_resources::meta::UnixMillis;
+use guideway_resources::{Kind, ObjectKey};
+use guideway_state::command::Part;
+use guideway_state::history::{Frontend, Unconfirmed};
+use guideway_state::serving::{ChangeEffect, removed_frontends, route_name};
+use guideway_state::{Command, Outcome, State};
 use tokio::time::timeout;
 
 use crate::context::Server;

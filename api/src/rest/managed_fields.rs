@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use guideway_model::command::Part;
-use guideway_model::{Kind, Object, schema};
+use guideway_resources::{Kind, Object, schema};
+use guideway_state::command::Part;
 use serde_json::{Map, Value};
 
 use crate::catalog::api_version;

@@ -6,8 +6,9 @@ mod strategic;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_model::command::Part;
-use guideway_model::{Command, Kind, Object};
+use guideway_resources::{Kind, Object};
+use guideway_state::Command;
+use guideway_state::command::Part;
 use serde_json::Value;
 
 use crate::catalog::Resource;

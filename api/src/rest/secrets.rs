@@ -3,11 +3,12 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use guideway_model::command::Part;
-use guideway_model::meta::Uid;
-use guideway_model::resource::Secret;
-use guideway_model::sealing::{self, Sealer, SealingError};
-use guideway_model::{Command, Object, State};
+use guideway_resources::Object;
+use guideway_resources::meta::Uid;
+use guideway_resources::resource::Secret;
+use guideway_resources::sealing::{self, Sealer, SealingError};
+use guideway_state::command::Part;
+use guideway_state::{Command, State};
 
 use crate::context::Server;
 use crate::http::status::Status;

@@ -5,10 +5,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use guideway_model::command::Part;
-use guideway_model::history::{History, Revision, Unconfirmed, is_recorded};
-use guideway_model::resource::Rebalance;
-use guideway_model::{Command, Object, ObjectKey, State, fair};
+use guideway_plan::fair;
+use guideway_resources::resource::Rebalance;
+use guideway_resources::{Object, ObjectKey};
+use guideway_state::command::Part;
+use guideway_state::history::{History, Revision, Unconfirmed, is_recorded};
+use guideway_state::{Command, State};
 
 use crate::context::{Server, is_administrator};
 use crate::http::clock::now;

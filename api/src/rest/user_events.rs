@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use guideway_model::node::Protocol;
-use guideway_model::object::ObjectKey;
-use guideway_model::rbac::built_in::is_viewed;
-use guideway_model::resource::Drain;
-use guideway_model::session::{SessionId, SessionRow};
-use guideway_model::user_event::{About, Act};
-use guideway_model::{Kind, NodeId, Object, State};
+use guideway_plan::NodeId;
+use guideway_plan::node::Protocol;
+use guideway_plan::session::{SessionId, SessionRow};
+use guideway_resources::resource::Drain;
+use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_state::State;
+use guideway_state::built_in_roles::is_viewed;
+use guideway_state::user_event::{About, Act};
 
 use crate::catalog::{Source, Verb, api_version};
 use crate::context::Server;

@@ -13,9 +13,9 @@ use axum::body::Body;
 use axum::http::Response;
 use bytes::Bytes;
 use futures_util::stream;
-use guideway_model::object::ObjectKey;
-use guideway_model::state::Applied;
-use guideway_model::{Kind, State};
+use guideway_resources::{Kind, ObjectKey};
+use guideway_state::State;
+use guideway_state::state::Applied;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_model::command::Part;
-use guideway_model::history::{Author, Safeguards};
-use guideway_model::meta::{ObjectMeta, Uid};
-use guideway_model::object::ObjectKey;
-use guideway_model::resource::Rebalance;
-use guideway_model::{Command, Kind, Object, State};
+use guideway_resources::meta::{ObjectMeta, Uid};
+use guideway_resources::resource::Rebalance;
+use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_state::command::Part;
+use guideway_state::history::{Author, Safeguards};
+use guideway_state::{Command, State};
 use serde_json::Value;
 use uuid::Uuid;
 

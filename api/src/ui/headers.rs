@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use axum::http::{HeaderMap, HeaderValue, Uri};
-use guideway_model::State;
+use guideway_state::State;
 
 /// Maximum failover origins in the CSP, which bounds the header's size. Other nodes must be opened manually.
 const MAX_ORIGINS: usize = 32;

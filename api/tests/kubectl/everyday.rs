@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use guideway_model::{Kind, ObjectKey};
+use guideway_resources::{Kind, ObjectKey};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 

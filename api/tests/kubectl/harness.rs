@@ -10,8 +10,9 @@ use guideway_api::{AuditLog, Limits, ServerTls, Transport};
 use guideway_identity::{
     Authority, Key, KubeconfigServer, MASTERS, NodeSubject, UserSubject, Validity, certificates, kubeconfig,
 };
-use guideway_model::node::{BindAddress, BindResult, Protocol, SocketKey};
-use guideway_model::{Command as Change, Incarnation, NodeId};
+use guideway_plan::node::{BindAddress, BindResult, Protocol, SocketKey};
+use guideway_plan::{Incarnation, NodeId};
+use guideway_state::Command as Change;
 use rustls::crypto::aws_lc_rs;
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::UnixTime;

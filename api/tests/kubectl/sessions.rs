@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
@@ -139,13 +139,13 @@ async fn drains_are_shown_and_waited_for() {
     );
     let cluster = &kubectl.server.cluster;
     let reported = async {
-        let key = guideway_model::ObjectKey {
-            kind: guideway_model::Kind::Drain,
+        let key = guideway_resources::ObjectKey {
+            kind: guideway_resources::Kind::Drain,
             namespace: String::new(),
             name: "x".to_owned(),
         };
         let uid = cluster.state().get(&key).expect("a drain").meta().uid.clone();
-        cluster.apply(guideway_model::Command::ReportDrain {
+        cluster.apply(guideway_state::Command::ReportDrain {
             details: Default::default(),
             name: "x".to_owned(),
             uid,

@@ -1,6 +1,6 @@
 //! kubectl output: names, tables, wide tables and `explain`.
 
-use guideway_model::Kind;
+use guideway_resources::Kind;
 
 use super::harness::{Kubectl, MANIFESTS, manifest, path};
 

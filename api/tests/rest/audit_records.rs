@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_api::{AuditConfig, AuditLog, Limits, Transport};
-use guideway_model::{Incarnation, NodeId};
+use guideway_plan::{Incarnation, NodeId};
 use serde_json::{Value, json};
 
 use super::client::{Client, DEADLINE};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use guideway_api::Limits;
 use guideway_identity::ApiToken;
-use guideway_model::State;
+use guideway_state::State;
 use hyper::Method;
 use serde_json::json;
 

@@ -1,8 +1,7 @@
 //! `ChangeSet`: atomic apply of several objects.
 
 use guideway_identity::ApiToken;
-use guideway_model::Kind;
-use guideway_model::object::ObjectKey;
+use guideway_resources::{Kind, ObjectKey};
 use hyper::Method;
 use serde_json::{Value, json};
 

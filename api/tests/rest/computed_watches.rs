@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use guideway_api::Limits;
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 use serde_json::{Value, json};
 
 use super::client::{Client, Stream};

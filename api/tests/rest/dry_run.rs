@@ -1,7 +1,7 @@
 //! `dryRun=All`: every write responds as usual but persists nothing.
 
-use guideway_model::NodeId;
-use guideway_model::impact::EffectCounts;
+use guideway_plan::NodeId;
+use guideway_state::impact::EffectCounts;
 use serde_json::json;
 
 use super::client::Client;

@@ -1,7 +1,8 @@
 //! `EndpointHealth` objects and health Events.
 
-use guideway_model::health::{CheckTarget, LocalHealth};
-use guideway_model::{Command, Incarnation, NodeId, Outcome};
+use guideway_plan::health::{CheckTarget, LocalHealth};
+use guideway_plan::{Incarnation, NodeId};
+use guideway_state::{Command, Outcome};
 use serde_json::{Value, json};
 
 use super::client::Client;

@@ -1,6 +1,7 @@
 //! `Event`: cluster events and user actions.
 
-use guideway_model::{Command, Incarnation, NodeId};
+use guideway_plan::{Incarnation, NodeId};
+use guideway_state::Command;
 use hyper::Method;
 use serde_json::{Value, json};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use guideway_model::NodeId;
-use guideway_model::node::Protocol;
+use guideway_plan::NodeId;
+use guideway_plan::node::Protocol;
 use serde_json::{Value, json};
 
 use super::client::Client;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use guideway_api::Limits;
-use guideway_model::State;
+use guideway_state::State;
 use serde_json::Value;
 
 use super::client::Client;
@@ -139,20 +139,20 @@ async fn expired_token_returns_replacement() {
     // Also beyond the changes that are kept for each namespace.
     for round in 0..=State::CHANGES_KEPT + 256 {
         touched["metadata"]["annotations"]["round"] = round.to_string().into();
-        let object = guideway_model::Object::decode(
-            guideway_model::Kind::Service,
+        let object = guideway_resources::Object::decode(
+            guideway_resources::Kind::Service,
             {
                 let mut body = touched.clone();
                 body["metadata"]["namespace"] = "default".into();
                 body
             },
-            guideway_model::object::FieldValidation::Strict,
+            guideway_resources::object::FieldValidation::Strict,
         )
         .expect("valid")
         .object;
-        server.cluster.apply(guideway_model::Command::Replace {
+        server.cluster.apply(guideway_state::Command::Replace {
             object,
-            part: guideway_model::command::Part::Main,
+            part: guideway_state::command::Part::Main,
             expected: None,
             uid: None,
         });
@@ -222,14 +222,14 @@ async fn lists_ten_thousand_objects() {
     body["metadata"]["namespace"] = "default".into();
     for index in 0..COUNT {
         body["metadata"]["name"] = format!("s{index:05}").into();
-        let object = guideway_model::Object::decode(
-            guideway_model::Kind::Service,
+        let object = guideway_resources::Object::decode(
+            guideway_resources::Kind::Service,
             body.clone(),
-            guideway_model::object::FieldValidation::Strict,
+            guideway_resources::object::FieldValidation::Strict,
         );
-        server.cluster.apply(guideway_model::Command::Create {
+        server.cluster.apply(guideway_state::Command::Create {
             object: object.expect("valid").object,
-            uid: guideway_model::meta::Uid(format!("uid-{index}")),
+            uid: guideway_resources::meta::Uid(format!("uid-{index}")),
         });
     }
     let whole = client.get(SERVICES).await.expect(200);

@@ -6,14 +6,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use guideway_api::ports::{ClosedSessions, FoundEvents, FoundSessions, NodeSilent, SessionImpact, TriedChange};
-use guideway_model::impact::EffectCounts;
-use guideway_model::node::Protocol;
-use guideway_model::plan::{ListenerName, Why};
-use guideway_model::session::{
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::{ListenerName, Why};
+use guideway_plan::session::{
     LocalSessionId, Rates, Sampling, SessionDetail, SessionEvent, SessionEvents, SessionFilter, SessionId, SessionPage,
     SessionQuery, SessionRow, SessionState, TablePosition, TcpStats, WatchCursor, WatchCursors,
 };
-use guideway_model::{Incarnation, NodeId};
+use guideway_plan::{Incarnation, NodeId};
+use guideway_state::impact::EffectCounts;
 
 /// Simulates the sessions of all nodes.
 #[derive(Default)]

@@ -1,7 +1,8 @@
 //! `Node`.
 
-use guideway_model::node::{BindAddress, BindResult, Protocol, SocketKey};
-use guideway_model::{Command, Incarnation, NodeId};
+use guideway_plan::node::{BindAddress, BindResult, Protocol, SocketKey};
+use guideway_plan::{Incarnation, NodeId};
+use guideway_state::Command;
 use hyper::Method;
 use serde_json::json;
 

@@ -1,11 +1,12 @@
 //! `Pin`: fields, selectors and pagination.
 
 use guideway_api::Limits;
-use guideway_model::flow::FlowKey;
-use guideway_model::node::Protocol;
-use guideway_model::object::ObjectKey;
-use guideway_model::pin::{PinBatch, PinChange, PinKey};
-use guideway_model::{Command, Incarnation, Kind, NodeId, Outcome};
+use guideway_plan::flow::FlowKey;
+use guideway_plan::node::Protocol;
+use guideway_plan::pin::{PinBatch, PinChange, PinKey};
+use guideway_plan::{Incarnation, NodeId};
+use guideway_resources::{Kind, ObjectKey};
+use guideway_state::{Command, Outcome};
 use hyper::Method;
 use serde_json::{Value, json};
 

@@ -177,7 +177,7 @@ async fn validation_errors_have_field_paths() {
 async fn review_agrees_with_plan() {
     let (server, client) = start().await;
     let state = server.cluster.state();
-    let plan = guideway_model::plan::compile(&state, None);
+    let plan = guideway_state::plan::compile(&state, None);
     let listener = &plan.listeners[0];
     let pool = &listener.service.routes()[0].pool;
     for port in 1..100u16 {

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use guideway_model::command::Part;
-use guideway_model::object::ObjectKey;
-use guideway_model::{Command, Kind, Object};
+use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_state::Command;
+use guideway_state::command::Part;
 use hyper::Method;
 use serde_json::{Value, json};
 

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_api::Limits;
-use guideway_model::node::Protocol;
-use guideway_model::plan::{ListenerName, Why};
-use guideway_model::session::{Handover, HandoverFailure, SessionState};
-use guideway_model::{Incarnation, NodeId};
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::{ListenerName, Why};
+use guideway_plan::session::{Handover, HandoverFailure, SessionState};
+use guideway_plan::{Incarnation, NodeId};
 use hyper::Method;
 use serde_json::Value;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use guideway_api::Limits;
 use guideway_identity::ApiToken;
-use guideway_model::meta::{Timestamp, UnixMillis};
+use guideway_resources::meta::{Timestamp, UnixMillis};
 use hyper::Method;
 use serde_json::{Value, json};
 

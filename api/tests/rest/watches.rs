@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use guideway_api::Limits;
-use guideway_model::{Command, Kind, State};
+use guideway_resources::Kind;
+use guideway_state::{Command, State};
 use hyper::Method;
 use serde_json::{Value, json};
 
@@ -186,7 +187,7 @@ async fn expired_version_returns_410() {
 
 /// Overflows the change ring buffer without yielding, so that no watch can keep up.
 fn overflow(server: &Server) {
-    let key = guideway_model::ObjectKey {
+    let key = guideway_resources::ObjectKey {
         kind: Kind::Namespace,
         namespace: String::new(),
         name: "busy".to_owned(),
@@ -197,7 +198,7 @@ fn overflow(server: &Server) {
         annotations.insert("round".to_owned(), round.to_string());
         server.cluster.apply(Command::Replace {
             object: object.clone(),
-            part: guideway_model::command::Part::Main,
+            part: guideway_state::command::Part::Main,
             expected: None,
             uid: None,
         });

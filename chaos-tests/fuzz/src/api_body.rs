@@ -1,8 +1,7 @@
 //! API request bodies in JSON, YAML and Kubernetes protobuf, through decoding and validation.
 
-use guideway_model::kind::Kind;
-use guideway_model::object::FieldValidation;
-use guideway_model::{Object, ObjectKey};
+use guideway_resources::object::FieldValidation;
+use guideway_resources::{Kind, Object, ObjectKey};
 
 const MEDIA_TYPES: [&str; 3] = [
     "application/json",

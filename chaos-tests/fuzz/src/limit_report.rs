@@ -2,7 +2,7 @@
 
 use guideway_dataplane::core::cluster_limits::{Coordinator, Definition, INTERVAL, Report};
 use guideway_dataplane::core::time::Micros;
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 
 /// A report survives a round trip, and no numbers in it make a node claim more than the limit.
 pub(crate) fn check(bytes: &[u8]) {

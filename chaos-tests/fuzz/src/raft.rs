@@ -1,7 +1,7 @@
 //! Peer RPC parsers: AppendEntries requests with their proposals, and snapshot frames.
 
 use guideway_consensus::readers::{read_append, read_frames};
-use guideway_model::wire::{decode_proposal, encode_proposal};
+use guideway_state::wire::{decode_proposal, encode_proposal};
 
 /// Each proposal in an accepted request is either rejected or round-trips.
 pub(crate) fn append(bytes: &[u8]) {

@@ -1,6 +1,6 @@
 //! Records of a snapshot, one on each line.
 
-use guideway_model::State;
+use guideway_state::State;
 
 /// An accepted snapshot round-trips.
 pub(crate) fn check(bytes: &[u8]) {

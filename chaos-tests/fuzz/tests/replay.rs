@@ -73,7 +73,7 @@ fn corpora_contain_accepted_inputs() {
         }),
         ("snapshot", |input| {
             let records = input.split(|byte| *byte == b'\n').filter(|record| !record.is_empty());
-            guideway_model::State::from_snapshot_records(records).is_ok()
+            guideway_state::State::from_snapshot_records(records).is_ok()
         }),
     ];
     for (name, accepts) in parsers {

@@ -9,16 +9,17 @@ use std::process::{Command, ExitCode, Stdio};
 use std::sync::{Arc, Mutex, Once, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use guideway_model::floating::Assignment;
-use guideway_model::meta::UnixMillis;
-use guideway_model::node::Protocol;
-use guideway_model::pin::PinKey;
-use guideway_model::plan::ListenerService;
-use guideway_model::resource::Announce;
-use guideway_model::state::Applied;
-use guideway_model::{Plan, Proposal};
 use guideway_node::cli;
 use guideway_node::parts::Parts;
+use guideway_plan::Plan;
+use guideway_plan::floating::Assignment;
+use guideway_plan::node::Protocol;
+use guideway_plan::pin::PinKey;
+use guideway_plan::plan::ListenerService;
+use guideway_resources::meta::UnixMillis;
+use guideway_resources::resource::Announce;
+use guideway_state::Proposal;
+use guideway_state::state::Applied;
 
 /// File descriptors leaked per plan.
 const KEPT_OF_A_PLAN: usize = 128;

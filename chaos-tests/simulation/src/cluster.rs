@@ -6,10 +6,11 @@ use std::time::Instant;
 
 use guideway_duties::leader::Term;
 use guideway_duties::pins::Answer;
-use guideway_model::node::NodeInfo;
-use guideway_model::pin::Holder;
-use guideway_model::state::Applied;
-use guideway_model::{Command, Incarnation, NodeId, Plan, Proposal};
+use guideway_plan::node::NodeInfo;
+use guideway_plan::pin::Holder;
+use guideway_plan::{Incarnation, NodeId, Plan};
+use guideway_state::state::Applied;
+use guideway_state::{Command, Proposal};
 use serde::Serialize;
 
 use crate::action::{Action, CLIENTS, INITIAL_ENDPOINTS, NODES};

@@ -11,9 +11,9 @@ use guideway_dataplane::core::flow::{Choice, Event, Expiry, Flow, FlowSettings, 
 use guideway_dataplane::core::selection::{self, Attempt, ConnectFailure, Sources, TryLimits};
 use guideway_dataplane::core::stale::{self, FlowEntry, QUIET};
 use guideway_dataplane::core::time::Micros;
-use guideway_model::Plan;
-use guideway_model::pin::{Holder, PinKey, Pins};
-use guideway_model::plan::{EndpointPhase, KeyKind, Pool, UdpSettings, Why};
+use guideway_plan::Plan;
+use guideway_plan::pin::{Holder, PinKey, Pins};
+use guideway_plan::plan::{EndpointPhase, KeyKind, Pool, UdpSettings, Why};
 
 use crate::manifests::{self, LISTENER};
 

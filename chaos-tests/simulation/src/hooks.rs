@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 
 use guideway_duties::pins::View;
-use guideway_model::pin::PinKey;
-use guideway_model::{Command, Incarnation, NodeId, Plan, Proposal, State};
+use guideway_plan::pin::PinKey;
+use guideway_plan::{Incarnation, NodeId, Plan};
+use guideway_state::{Command, Proposal, State};
 
 /// Hooks between a node's cores. The defaults behave like the product; each of the [`mutants`](crate::mutants)
 /// overrides one.

@@ -8,7 +8,7 @@ mod network;
 use std::time::Duration;
 
 use guideway_dataplane::core::cluster_limits::{Definition, LimitKey};
-use guideway_model::plan::{ListenerName, Rate};
+use guideway_plan::plan::{ListenerName, Rate};
 
 use self::network::{Network, Traffic};
 

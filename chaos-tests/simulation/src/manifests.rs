@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use guideway_model::command::Part;
-use guideway_model::meta::Uid;
-use guideway_model::node::{BindAddress, NodeInfo, Protocol, SocketKey};
-use guideway_model::{Command, Kind, Object, ObjectKey, State};
+use guideway_plan::node::{BindAddress, NodeInfo, Protocol, SocketKey};
+use guideway_resources::meta::Uid;
+use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_state::command::Part;
+use guideway_state::{Command, State};
 use serde_json::{Value, json};
 
 use crate::action::NODES;

@@ -4,9 +4,10 @@ use std::net::SocketAddr;
 
 use guideway_duties::pins::View;
 use guideway_maglev::Seed;
-use guideway_model::meta::UnixMillis;
-use guideway_model::pin::PinKey;
-use guideway_model::{Command, Incarnation, NodeId, Plan, Proposal, State};
+use guideway_plan::pin::PinKey;
+use guideway_plan::{Incarnation, NodeId, Plan};
+use guideway_resources::meta::UnixMillis;
+use guideway_state::{Command, Proposal, State};
 
 use crate::hooks::Hooks;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use guideway_model::State;
+use guideway_state::State;
 
 use crate::cluster::Cluster;
 use crate::manifests;

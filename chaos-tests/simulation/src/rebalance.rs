@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use guideway_duties::rebalance::Planner;
 use guideway_maglev::{Seed, hash};
-use guideway_model::resource::{RebalancePhase, RebalanceStatus};
+use guideway_resources::resource::{RebalancePhase, RebalanceStatus};
 
 use self::clients::Clients;
 use self::cluster::Cluster;

@@ -21,11 +21,12 @@ use std::time::Instant;
 
 use guideway_duties::leader::{Term, expiry};
 use guideway_duties::pins::Answer;
-use guideway_model::meta::UnixMillis;
-use guideway_model::node::{BindAddress, NodeInfo, Protocol, SocketKey};
-use guideway_model::pin::Holder;
-use guideway_model::state::Applied;
-use guideway_model::{Command, Incarnation, NodeId, Outcome, Proposal};
+use guideway_plan::node::{BindAddress, NodeInfo, Protocol, SocketKey};
+use guideway_plan::pin::Holder;
+use guideway_plan::{Incarnation, NodeId};
+use guideway_resources::meta::UnixMillis;
+use guideway_state::state::Applied;
+use guideway_state::{Command, Outcome, Proposal};
 use serde::Serialize;
 use serde_json::json;
 

@@ -15,8 +15,8 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use guideway_model::command::SwitchoverStep;
-use guideway_model::{Command, State};
+use guideway_state::command::SwitchoverStep;
+use guideway_state::{Command, State};
 
 use self::address::Clients;
 use self::config::Config;

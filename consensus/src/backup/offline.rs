@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use futures_util::stream;
-use guideway_model::NodeId;
-use guideway_model::state::Applied;
+use guideway_plan::NodeId;
+use guideway_state::state::Applied;
 use openraft::RaftLogReader;
 use openraft::storage::RaftStateMachine;
 use tokio::sync::watch;

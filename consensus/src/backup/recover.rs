@@ -11,8 +11,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_model::NodeId;
-use guideway_model::state::State;
+use guideway_plan::NodeId;
+use guideway_state::State;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
 

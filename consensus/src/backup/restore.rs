@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use guideway_model::cluster_keys::{ClusterKeys, KeyIds, RotationPhase};
-use guideway_model::command::{Command, Proposal};
-use guideway_model::digest::Digest;
-use guideway_model::meta::UnixMillis;
-use guideway_model::node::NodeInfo;
-use guideway_model::state::State;
-use guideway_model::{NodeId, Outcome, Refusal};
+use guideway_plan::NodeId;
+use guideway_plan::digest::Digest;
+use guideway_plan::node::NodeInfo;
+use guideway_resources::meta::UnixMillis;
+use guideway_state::cluster_keys::{ClusterKeys, KeyIds, RotationPhase};
+use guideway_state::{Command, Outcome, Proposal, Refusal, State};
 use openraft::impls::BasicNode;
 use openraft::storage::RaftLogStorage;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use guideway_model::admin_request::AdminRequest;
+use guideway_state::admin_request::AdminRequest;
 
 /// Writes one audit record.
 pub type WriteAuditRecord = Box<dyn FnOnce(AdminRequest) + Send>;

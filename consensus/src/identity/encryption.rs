@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use guideway_identity::SealingKeys;
-use guideway_model::certificate::ServerCertificate;
-use guideway_model::sealing::{Sealer, SealerError};
+use guideway_resources::certificate::ServerCertificate;
+use guideway_resources::sealing::{Sealer, SealerError};
 use rustls::crypto::aws_lc_rs;
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject;

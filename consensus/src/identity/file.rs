@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// Name of the file in the data directory.

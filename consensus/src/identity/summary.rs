@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use guideway_identity::{CertificateSummary, SealingKeyId, certificates, summary};
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 
 use crate::identity::credentials::CredentialsError;
 use crate::identity::credentials::directory::{AUTHORITY_CERTIFICATE, IdentityDirectory, NODE_CERTIFICATE};

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use guideway_model::command::Command;
-use guideway_model::node::NodeRecord;
-use guideway_model::{NodeId, Outcome, Refusal, State};
+use guideway_plan::NodeId;
+use guideway_plan::member::NodeRecord;
+use guideway_state::{Command, Outcome, Refusal, State};
 use serde::{Deserialize, Serialize};
 
 use crate::identity::file::Identity;

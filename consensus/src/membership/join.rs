@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use guideway_identity::{Authority, JoinToken, Joiner, Key, SealingKeys};
-use guideway_model::command::{Command, Proposal};
-use guideway_model::digest::Digest;
-use guideway_model::node::NodeInfo;
-use guideway_model::outcome::InvalidJoinToken;
-use guideway_model::state::Applied;
-use guideway_model::{NodeId, Outcome, Refusal, wire};
+use guideway_plan::NodeId;
+use guideway_plan::digest::Digest;
+use guideway_plan::node::NodeInfo;
+use guideway_state::outcome::InvalidJoinToken;
+use guideway_state::state::Applied;
+use guideway_state::{Command, Outcome, Proposal, Refusal, wire};
 use openraft::ServerState;
 use openraft::impls::BasicNode;
 use rustls::AlertDescription;
@@ -484,7 +484,7 @@ fn store_admission(
     let mut identity = Identity::new(admission.node, admission.cluster, facts.name);
     if facts.witness {
         identity.witness = true;
-        identity.raise_to(guideway_model::State::WITNESSES);
+        identity.raise_to(guideway_state::State::WITNESSES);
     }
     identity.write(data_dir).map_err(|source| JoinError::Io {
         path: data_dir.to_owned(),

@@ -11,9 +11,9 @@ pub(crate) mod leader;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use guideway_model::cluster_keys::{ClusterKeys, KeyIds, RotationPhase};
-use guideway_model::command::Command;
-use guideway_model::{NodeId, State};
+use guideway_plan::NodeId;
+use guideway_state::cluster_keys::{ClusterKeys, KeyIds, RotationPhase};
+use guideway_state::{Command, State};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 

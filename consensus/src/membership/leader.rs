@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use guideway_model::command::Command;
-use guideway_model::node::Incarnation;
-use guideway_model::{NodeId, State};
+use guideway_plan::NodeId;
+use guideway_plan::node::Incarnation;
+use guideway_state::{Command, State};
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 

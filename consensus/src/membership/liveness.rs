@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 
 /// Tracks how long each member has been unreachable.
 #[derive(Debug)]

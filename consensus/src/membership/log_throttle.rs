@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 
 /// Interval of reminders about members that are unreachable but not marked down.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(60);

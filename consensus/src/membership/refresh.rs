@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 
 use crate::raft::context::Context;
 use crate::transport::authentication::{MemberList, membership};

@@ -5,8 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_model::Outcome;
-use guideway_model::command::Command;
+use guideway_state::{Command, Outcome};
 use tokio::task::spawn_blocking;
 
 use crate::raft::context::Context;

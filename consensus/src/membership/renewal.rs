@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_identity::Digest;
-use guideway_model::command::Command;
-use guideway_model::{Outcome, digest};
+use guideway_plan::digest;
+use guideway_state::{Command, Outcome};
 use rustls_pki_types::UnixTime;
 
 use crate::identity::credentials::CredentialsError;
@@ -143,7 +143,7 @@ impl NodeKeyRotator {
         let spread = async {
             loop {
                 let nodes = status::nodes(&self.context).await;
-                let behind = |view: &guideway_model::node::NodeView| {
+                let behind = |view: &guideway_plan::member::NodeView| {
                     let applied = view.figures.as_ref().map(|figures| figures.applied_index);
                     view.record.live && applied.is_none_or(|applied| applied < index)
                 };

@@ -5,9 +5,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use guideway_model::State;
-use guideway_model::command::Command;
-use guideway_model::meta::Timestamp;
+use guideway_resources::meta::Timestamp;
+use guideway_state::{Command, State};
 
 use crate::raft::context::Context;
 use crate::raft::propose::Proposer;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 
 use crate::config::Config;
 use crate::config::error::StartError;

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use guideway_model::command::Command;
+use guideway_state::Command;
 use rustix::fs::FallocateFlags;
 use serde::{Deserialize, Serialize};
 

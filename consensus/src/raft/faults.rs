@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use guideway_model::{NodeId, State};
+use guideway_plan::NodeId;
+use guideway_state::State;
 
 use crate::raft::context::Context;
 use crate::raft::{leader_contact, time};

@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use guideway_model::NodeId;
-use guideway_model::state::State;
+use guideway_plan::NodeId;
+use guideway_state::State;
 
 use crate::runtime::raft_types::RaftMetrics;
 
@@ -134,11 +134,11 @@ impl Group {
 mod tests {
     use std::sync::Arc;
 
-    use guideway_model::Object;
-    use guideway_model::command::{Command, Proposal};
-    use guideway_model::meta::{Uid, UnixMillis};
-    use guideway_model::node::{Incarnation, NodeInfo};
-    use guideway_model::resource::{Drain, DrainNode};
+    use guideway_plan::node::{Incarnation, NodeInfo};
+    use guideway_resources::Object;
+    use guideway_resources::meta::{Uid, UnixMillis};
+    use guideway_resources::resource::{Drain, DrainNode};
+    use guideway_state::{Command, Proposal};
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 

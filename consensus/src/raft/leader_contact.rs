@@ -3,7 +3,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use guideway_model::meta::UnixMillis;
+use guideway_resources::meta::UnixMillis;
 use openraft::Instant as _;
 
 use crate::raft::context::Context;

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 use openraft::ServerState;
 
 use crate::raft::context::Context;

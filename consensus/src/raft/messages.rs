@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use guideway_model::meta::UnixMillis;
-use guideway_model::node::{Incarnation, NodeInfo};
-use guideway_model::{NodeId, Refusal};
+use guideway_plan::NodeId;
+use guideway_plan::node::{Incarnation, NodeInfo};
+use guideway_resources::meta::UnixMillis;
+use guideway_state::Refusal;
 use serde::{Deserialize, Serialize};
 
 use crate::config::latency::DiskLatency;

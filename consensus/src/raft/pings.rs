@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 
 /// How long pings must pass in only one direction. A member that starts or dies does that for a shorter time.
 const ONE_WAY: Duration = Duration::from_secs(4);

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use guideway_model::command::{Command, Proposal};
-use guideway_model::meta::UnixMillis;
-use guideway_model::{NodeId, Outcome, State, wire};
+use guideway_plan::NodeId;
+use guideway_resources::meta::UnixMillis;
+use guideway_state::{Command, Outcome, Proposal, State, wire};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use serde::{Deserialize, Serialize};

@@ -3,8 +3,9 @@
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use guideway_model::state::Applied;
-use guideway_model::{NodeId, State};
+use guideway_plan::NodeId;
+use guideway_state::State;
+use guideway_state::state::Applied;
 use openraft::ReadPolicy;
 use serde::{Deserialize, Serialize};
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use guideway_model::command::{Command, Proposal};
-use guideway_model::{NodeId, State, wire};
+use guideway_plan::NodeId;
+use guideway_state::{Command, Proposal, State, wire};
 use openraft::RaftLogReader;
 use openraft::impls::BasicNode;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::{Stream, StreamExt};
-use guideway_model::state::Applied;
-use guideway_model::{Outcome, State, wire};
+use guideway_state::state::Applied;
+use guideway_state::{Outcome, State, wire};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
 use tokio::sync::{Notify, watch};

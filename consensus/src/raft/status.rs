@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use guideway_model::NodeId;
-use guideway_model::node::{NodeStats, NodeView, Role};
+use guideway_plan::NodeId;
+use guideway_plan::member::NodeView;
+use guideway_plan::node::{NodeStats, Role};
 use openraft::ServerState;
 
 use crate::raft::context::Context;

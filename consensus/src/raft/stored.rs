@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use guideway_model::NodeId;
-use guideway_model::state::Applied;
+use guideway_plan::NodeId;
+use guideway_state::state::Applied;
 use openraft::StorageHelper;
 use tokio::sync::watch;
 

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use guideway_identity::BACKDATED;
-use guideway_model::meta::UnixMillis;
+use guideway_resources::meta::UnixMillis;
 
 use crate::raft::context::Context;
 use crate::runtime::agreed_clock::{self, Reading, Samples};

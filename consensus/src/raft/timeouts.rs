@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use guideway_model::NodeId;
-use guideway_model::meta::UnixMillis;
+use guideway_plan::NodeId;
+use guideway_resources::meta::UnixMillis;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 

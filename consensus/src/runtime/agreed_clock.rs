@@ -3,7 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use guideway_model::meta::UnixMillis;
+use guideway_resources::meta::UnixMillis;
 
 /// This node's own clock is used while it is this close to the median, which is only known to within a ping.
 const OWN_TOLERANCE_MS: u64 = 1_000;

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use guideway_model::meta::UnixMillis;
+use guideway_resources::meta::UnixMillis;
 
 /// The clock that timestamps proposals. It follows the time that it is given, unless an earlier leader's clock put the state
 /// ahead. Then it runs at half speed until that time catches up, so that deadlines still expire, only later.

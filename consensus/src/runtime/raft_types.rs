@@ -3,7 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use guideway_model::Outcome;
+use guideway_state::Outcome;
 use openraft::impls::BasicNode;
 use openraft::impls::leader_id_adv::LeaderId as RaftLeaderId;
 use serde::{Deserialize, Serialize};

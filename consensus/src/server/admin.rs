@@ -8,9 +8,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use guideway_model::admin_request::{Act, AdminRequest};
-use guideway_model::command::Command;
-use guideway_model::{NodeId, Outcome, wire};
+use guideway_plan::NodeId;
+use guideway_state::admin_request::{Act, AdminRequest};
+use guideway_state::{Command, Outcome, wire};
 use hyper::StatusCode;
 
 use crate::backup::recover::Recovery;

@@ -5,10 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use guideway_identity::{Joiner, Validity};
-use guideway_model::Outcome;
-use guideway_model::admin_request::Act;
-use guideway_model::command::Command;
-use guideway_model::digest::Digest;
+use guideway_plan::digest::Digest;
+use guideway_state::admin_request::Act;
+use guideway_state::{Command, Outcome};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
 use rustls_pki_types::UnixTime;
 use serde::Serialize;
@@ -218,7 +217,7 @@ impl Service for Handler {
 
     async fn handle(&self, remote: &RemotePeer, call: Call, body: Bytes) -> Reply {
         if let (Call::Ping, Caller::Member(member)) = (&call, &remote.caller) {
-            self.context.timeouts.pinged_by(guideway_model::NodeId(member.number));
+            self.context.timeouts.pinged_by(guideway_plan::NodeId(member.number));
         }
         match call {
             Call::Ping => Reply::json(&Pong {

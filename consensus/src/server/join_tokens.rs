@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use guideway_identity::{Digest, JoinToken, TokenError};
-use guideway_model::command::Command;
-use guideway_model::meta::UnixMillis;
-use guideway_model::{Outcome, Refusal, digest};
+use guideway_plan::digest;
+use guideway_resources::meta::UnixMillis;
+use guideway_state::{Command, Outcome, Refusal};
 use rustls_pki_types::UnixTime;
 
 use crate::raft::propose::{Committed, ProposeError};

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use guideway_identity::{Digest, certificates};
-use guideway_model::command::{Command, Proposal};
-use guideway_model::meta::UnixMillis;
-use guideway_model::{NodeId, wire};
+use guideway_plan::NodeId;
+use guideway_resources::meta::UnixMillis;
+use guideway_state::{Command, Proposal, wire};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

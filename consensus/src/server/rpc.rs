@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 
 use crate::raft::context::Context;
 use crate::transport::{Call, CallError, REQUEST_LIMIT, RESPONSE_LIMIT, Reply};

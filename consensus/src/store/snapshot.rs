@@ -8,7 +8,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Buf, Bytes};
-use guideway_model::State;
+use guideway_state::State;
 use serde::{Deserialize, Serialize};
 
 use super::database::Database;

@@ -1,7 +1,7 @@
 //! The peer addresses of members.
 
-use guideway_model::NodeId;
-use guideway_model::state::Applied;
+use guideway_plan::NodeId;
+use guideway_state::state::Applied;
 use tokio::sync::watch;
 
 use crate::transport::Target;

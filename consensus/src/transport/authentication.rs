@@ -13,10 +13,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use guideway_identity::{Joiner, PeerIdentity, parse_joiner, parse_peer, summary, verify_issued};
-use guideway_model::digest::Digest;
-use guideway_model::outcome::InvalidJoinToken;
-use guideway_model::state::Applied;
-use guideway_model::{NodeId, State};
+use guideway_plan::NodeId;
+use guideway_plan::digest::Digest;
+use guideway_state::State;
+use guideway_state::outcome::InvalidJoinToken;
+use guideway_state::state::Applied;
 use rustls_pki_types::{CertificateDer, UnixTime};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
@@ -95,7 +96,7 @@ pub(crate) struct ListedMember {
 impl MemberList {
     /// Extracts the list from an applied state.
     pub(crate) fn of(applied: &Applied) -> MemberList {
-        let member = |(id, record): (NodeId, &guideway_model::node::NodeRecord)| {
+        let member = |(id, record): (NodeId, &guideway_plan::member::NodeRecord)| {
             let member = ListedMember {
                 address: record.facts.peer_address.clone(),
                 keys: record.keys.clone(),

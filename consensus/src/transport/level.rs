@@ -2,8 +2,8 @@
 //! supports, and a peer below the level in force is refused in both directions: it gets no service, and its responses
 //! count for no quorum.
 
-use guideway_model::State;
-use guideway_model::state::Applied;
+use guideway_state::State;
+use guideway_state::state::Applied;
 use hyper::HeaderMap;
 use tokio::sync::watch;
 

@@ -117,7 +117,7 @@ impl Peers {
         Peers {
             cluster,
             dialer,
-            levels: Levels::of_command(guideway_model::State::LEVEL),
+            levels: Levels::of_command(guideway_state::State::LEVEL),
             runtime: Handle::try_current().ok(),
             links: Mutex::default(),
         }

@@ -6,7 +6,7 @@
 use std::sync::{Arc, OnceLock};
 
 use guideway_identity::{Authority, Digest, fingerprint, parse_peer, verify_issued};
-use guideway_model::meta::{Timestamp, UnixMillis};
+use guideway_resources::meta::{Timestamp, UnixMillis};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls13_signature};
@@ -208,7 +208,7 @@ impl ClientCertVerifier for ClientVerifier {
 
 /// Chooses the TLS alert. It reveals only whether a certificate or token is revoked or expired.
 fn alert_for(rejection: &Rejection) -> Error {
-    use guideway_model::outcome::InvalidJoinToken;
+    use guideway_state::outcome::InvalidJoinToken;
     Error::InvalidCertificate(match rejection {
         Rejection::Removed(_) => CertificateError::Revoked,
         Rejection::Token {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use guideway_consensus::{PeerRpcError, Tuning};
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 
 use crate::fixture::{Cluster, TIMEOUT, answer};
 

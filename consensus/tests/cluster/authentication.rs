@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use guideway_consensus::{JoinError, Tuning};
 use guideway_identity::{Authority, Digest, JoinToken, Joiner, Key, NodeSubject, Validity, certificates};
-use guideway_model::outcome::InvalidJoinToken;
+use guideway_state::outcome::InvalidJoinToken;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::{AlertDescription, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};

@@ -10,7 +10,7 @@ use std::process::{Child, Command as Process, Stdio};
 use std::sync::Arc;
 
 use guideway_consensus::{Config, Consensus, Names, Tuning};
-use guideway_model::node::{Incarnation, NodeStats};
+use guideway_plan::node::{Incarnation, NodeStats};
 
 use crate::fixture::{TIMEOUT, facts, init, write, written};
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use guideway_consensus::{ProposeError, TransferError, Tuning};
-use guideway_model::node::Role;
+use guideway_plan::node::Role;
 
 use crate::fixture::{Cluster, eventually, write, written};
 

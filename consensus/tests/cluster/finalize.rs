@@ -3,8 +3,7 @@
 //! A node stands for an older binary by announcing a lower level. `make test-upgrade` runs the real one.
 
 use guideway_consensus::{Finalized, JoinError, LocalClient, Rotation, Tuning};
-use guideway_model::command::Command;
-use guideway_model::{Outcome, Refusal};
+use guideway_state::{Command, Outcome, Refusal};
 
 use crate::fixture::{Cluster, Member, eventually, facts, joining, write, written};
 

@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 
 use guideway_consensus::{MembershipError, Tuning};
-use guideway_model::node::Role;
-use guideway_model::{NodeId, Refusal};
+use guideway_plan::NodeId;
+use guideway_plan::node::Role;
+use guideway_state::Refusal;
 
 use crate::fixture::{Cluster, eventually, facts, free_port, joining, write, written};
 

@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 
 use guideway_consensus::{Config, Consensus, InitError, LeaderContact, Names, StartError, Tuning};
-use guideway_model::command::Command;
-use guideway_model::node::{Incarnation, NodeStats};
-use guideway_model::{NodeId, Refusal, State};
+use guideway_plan::NodeId;
+use guideway_plan::node::{Incarnation, NodeStats};
+use guideway_state::{Command, Refusal, State};
 
 use crate::fixture::{Cluster, eventually, facts, founding, init};
 

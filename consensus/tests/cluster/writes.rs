@@ -5,9 +5,9 @@ use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex};
 
 use guideway_consensus::{Config, Consensus, Names, ProposeError, ReadError, Tuning};
-use guideway_model::Outcome;
-use guideway_model::node::{Incarnation, NodeStats};
-use guideway_model::state::Applied;
+use guideway_plan::node::{Incarnation, NodeStats};
+use guideway_state::Outcome;
+use guideway_state::state::Applied;
 
 use crate::fixture::{Cluster, TIMEOUT, answers, eventually, facts, init, long_write, write, written};
 
@@ -129,8 +129,8 @@ async fn quorum_loss_leaves_only_local_reads() {
 }
 
 /// Members are numbered from 1 in the order they joined.
-fn cluster_id(position: usize) -> guideway_model::NodeId {
-    guideway_model::NodeId(u64::try_from(position).expect("small") + 1)
+fn cluster_id(position: usize) -> guideway_plan::NodeId {
+    guideway_plan::NodeId(u64::try_from(position).expect("small") + 1)
 }
 
 /// Holding a borrow of the applied state during the stats callback would deadlock: the callback borrows it again,

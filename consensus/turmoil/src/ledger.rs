@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use guideway_model::object::ObjectKey;
-use guideway_model::{Kind, State};
+use guideway_resources::{ObjectKey, Kind};
+use guideway_state::State;
 
 /// Shared by all nodes. Each write makes an object with a name of its own.
 #[derive(Debug, Default)]

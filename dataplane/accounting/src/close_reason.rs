@@ -188,7 +188,6 @@ impl CloseReason {
         }
     }
 
-
     /// Position in [`CloseReason::ALL`].
     pub const fn index(self) -> usize {
         self as usize

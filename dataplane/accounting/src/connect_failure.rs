@@ -50,7 +50,6 @@ impl ConnectFailure {
         }
     }
 
-
     /// Whether the endpoint is at fault, rather than this node or a policy.
     pub const fn is_of_endpoint(self) -> bool {
         match self {

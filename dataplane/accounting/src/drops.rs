@@ -127,7 +127,6 @@ impl DropReason {
         }
     }
 
-
     /// Position in [`DropReason::ALL`].
     pub const fn index(self) -> usize {
         self as usize

@@ -4,7 +4,6 @@ pub use guideway_metrics::{Metric, MetricKind};
 
 const LISTENER: [&str; 4] = ["namespace", "gateway", "listener", "route"];
 
-
 guideway_metrics::declare! {
     /// Every metric of this module.
     pub const ALL = [];

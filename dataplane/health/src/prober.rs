@@ -156,7 +156,6 @@ impl Prober {
         self.inner.agents.local_health(watched, probed)
     }
 
-
     /// The endpoint's last probe result; `None` until the first completes.
     pub fn last(&self, watched: &CheckTarget) -> Option<LastProbe> {
         let Finding {

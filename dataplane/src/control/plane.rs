@@ -2,9 +2,9 @@
 
 mod cluster_limits;
 mod external;
-pub mod upgrade;
 mod sessions;
 mod traffic;
+pub mod upgrade;
 mod writer_leases;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -89,7 +89,6 @@ pub struct DataPlaneStats {
     /// Generation of the plan that every worker runs; 0 before the first.
     pub generation: u64,
 }
-
 
 /// How sessions ended at shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -282,7 +281,6 @@ impl DataPlane {
         self.shared.guards.fair_share.connections_by_address()
     }
 
-
     /// Current session counts and plan generation.
     pub fn stats(&self) -> DataPlaneStats {
         DataPlaneStats {
@@ -292,7 +290,6 @@ impl DataPlane {
             generation: self.shared.generation.load(Ordering::Relaxed),
         }
     }
-
 
     /// Stops accepting, waits until every session has ended or `deadline` has passed, and closes the rest with
     /// `node_shutdown`. Blocks the caller.

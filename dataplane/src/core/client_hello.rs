@@ -56,7 +56,6 @@ impl Version {
             Version::Tls10 => "1.0",
         }
     }
-
 }
 
 /// A complete ClientHello.
@@ -70,7 +69,6 @@ pub struct ParsedHello {
     /// The number of trailing bytes that `accepted` has not consumed.
     pub unread: usize,
 }
-
 
 impl fmt::Debug for ParsedHello {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

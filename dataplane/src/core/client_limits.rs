@@ -29,7 +29,6 @@ pub struct ListenerClient {
     pub client: IpAddr,
 }
 
-
 /// The limits of one client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Allowance {
@@ -58,7 +57,6 @@ pub struct ClientTable<M> {
     capacity: usize,
     shed: u64,
 }
-
 
 #[derive(Debug)]
 struct Client<M> {

@@ -44,7 +44,6 @@ pub enum EjectionState {
     Out(Micros),
 }
 
-
 /// The state machine of one endpoint of a pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Machine {
@@ -141,7 +140,6 @@ impl Machine {
             ..Machine::default()
         };
     }
-
 
     /// Whether the backoff has fully decayed, so that the state can be dropped.
     pub fn is_forgotten(&self, passive: &Passive, now: Micros) -> bool {

@@ -30,7 +30,6 @@ const CERTIFICATE_ALERTS: [u8; 4] = [40, 41, 42, 116];
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TrafficFlags(u8);
 
-
 impl TrafficFlags {
     /// Continues after the TCP handshake with the endpoint.
     pub const CONNECTED: TrafficFlags = TrafficFlags(1);
@@ -97,7 +96,6 @@ impl TrafficFlags {
             (Side::Client, false) => {}
         }
     }
-
 
     /// Records a TLS alert that followed the ServerHello.
     pub fn note_alert(&mut self, description: u8) {

@@ -40,7 +40,6 @@ pub struct FlowSettings {
     pub one_way: bool,
 }
 
-
 impl FlowSettings {
     /// Resolves `settings`; `idle` is the node's default timeout.
     pub fn new(settings: &UdpSettings, idle: Duration) -> FlowSettings {
@@ -218,7 +217,6 @@ impl Flow {
         self.expected_replies = terms.replies;
         self.idle < before
     }
-
 
     /// Handles an event and returns the action to take.
     pub fn on(&mut self, event: Event, now: Micros) -> Step {

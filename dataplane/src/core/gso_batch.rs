@@ -14,7 +14,6 @@ pub struct GsoBatch {
     pub segment: Option<u16>,
 }
 
-
 /// The first batch of a queue with these datagram lengths. Segments must have one size, except for a shorter last one.
 /// An empty datagram, or one longer than `most`, is sent alone.
 pub fn head(lengths: impl Iterator<Item = usize>, most: usize) -> Option<GsoBatch> {

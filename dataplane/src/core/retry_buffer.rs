@@ -26,7 +26,6 @@ pub struct RetryBuffer {
     written: usize,
 }
 
-
 /// The position of a flow's last saved datagram; none by default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Last(Option<NonZeroUsize>);

@@ -215,7 +215,6 @@ pub fn remap_attempt(attempt: Attempt, from: &Pool, to: &Pool) -> Attempt {
     }
 }
 
-
 /// The index of a removed endpoint. No pool has this many entries.
 pub const GONE: u16 = u16::MAX;
 

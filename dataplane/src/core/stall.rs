@@ -55,7 +55,6 @@ impl StallWatch {
         self.next
     }
 
-
     /// Samples both queues, and returns the stalled side, if any.
     pub fn inspect(&mut self, timeout: Duration, queues: [Queue; 2], now: Micros) -> Option<Side> {
         self.next = now.after(timeout / SAMPLES).max(Micros(now.0.saturating_add(1)));
@@ -71,7 +70,6 @@ impl StallWatch {
             last.waiting && now.since(last.since) >= timeout
         })
     }
-
 }
 
 #[cfg(test)]

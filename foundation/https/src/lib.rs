@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use guideway_model::certificate::authorities_of_pem;
-use guideway_model::resource::can_be_endpoint;
+use guideway_resources::certificate::authorities_of_pem;
+use guideway_resources::resource::can_be_endpoint;
 use guideway_x509::{Roots, ServerVerifier};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::header::{HOST, HeaderValue, USER_AGENT};

@@ -2,9 +2,9 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use guideway_model::meta::ConditionStatus;
-use guideway_model::resource::{AcmeCertificate, AcmeIssuer, AcmeIssuerStatus, Secret};
-use guideway_model::{Kind, Object, ObjectKey};
+use guideway_resources::meta::ConditionStatus;
+use guideway_resources::resource::{AcmeCertificate, AcmeIssuer, AcmeIssuerStatus, Secret};
+use guideway_resources::{Kind, Object, ObjectKey};
 use instant_acme::{Account, ExternalAccountKey, NewAccount};
 use rustls_pki_types::PrivatePkcs8KeyDer;
 

@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use guideway_model::meta::{Condition, ConditionStatus, ObjectMeta};
-use guideway_model::resource::{AcmeCertificate, AcmeCertificateStatus, AcmeIssuer};
-use guideway_model::{Object, ObjectKey, State};
+use guideway_resources::meta::{Condition, ConditionStatus, ObjectMeta};
+use guideway_resources::resource::{AcmeCertificate, AcmeCertificateStatus, AcmeIssuer};
+use guideway_resources::{Object, ObjectKey};
+use guideway_state::State;
 use tokio::time::{sleep, timeout};
 
 use self::budget::Budget;

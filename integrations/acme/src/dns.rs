@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use guideway_model::resource::{Rfc2136, TsigAlgorithm};
+use guideway_resources::resource::{Rfc2136, TsigAlgorithm};
 use hickory_proto::op::{Message, Query, ResponseCode, update_message};
 use hickory_proto::rr::rdata::{TXT, tsig};
 use hickory_proto::rr::{Name, RData, RecordSet, RecordType, TSigner};

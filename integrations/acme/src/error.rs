@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use guideway_model::ObjectKey;
+use guideway_resources::ObjectKey;
 use instant_acme::Problem;
 use tokio::time::sleep;
 

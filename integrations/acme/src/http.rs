@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use guideway_https::{Client, Error};
-use guideway_model::resource::AcmeIssuerSpec;
+use guideway_resources::resource::AcmeIssuerSpec;
 use http_body_util::BodyExt;
 use hyper::Request;
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient};

@@ -1,8 +1,8 @@
 //! The certificate in an ACMECertificate's Secret.
 
-use guideway_model::certificate;
-use guideway_model::meta::Timestamp;
-use guideway_model::resource::{AcmeCertificate, AcmeIssuer, Secret};
+use guideway_resources::certificate;
+use guideway_resources::meta::Timestamp;
+use guideway_resources::resource::{AcmeCertificate, AcmeIssuer, Secret};
 use instant_acme::CertificateIdentifier;
 use rustls_pki_types::CertificateDer;
 

@@ -30,11 +30,11 @@ mod schedule;
 mod store;
 
 use futures_util::future::BoxFuture;
-use guideway_model::meta::UnixMillis;
-use guideway_model::resource::AcmeChallenge;
-use guideway_model::sealing::Sealer;
-use guideway_model::state::Applied;
-use guideway_model::{Command, Outcome};
+use guideway_resources::meta::UnixMillis;
+use guideway_resources::resource::AcmeChallenge;
+use guideway_resources::sealing::Sealer;
+use guideway_state::state::Applied;
+use guideway_state::{Command, Outcome};
 use tokio::sync::watch;
 
 pub use crate::controller::run;

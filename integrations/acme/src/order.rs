@@ -11,8 +11,8 @@ pub(crate) mod solver;
 use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_model::Object;
-use guideway_model::resource::{AcmeCertificate, AcmeCertificateStatus, AcmeIssuer, AcmeOrder, Secret};
+use guideway_resources::Object;
+use guideway_resources::resource::{AcmeCertificate, AcmeCertificateStatus, AcmeIssuer, AcmeOrder, Secret};
 use instant_acme::{Account, Identifier, NewOrder, Order, OrderStatus, RetryPolicy};
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use guideway_model::meta::Timestamp;
-use guideway_model::resource::{AcmeCertificate, AcmeIssuer, AcmeRenewalWindow};
+use guideway_resources::meta::Timestamp;
+use guideway_resources::resource::{AcmeCertificate, AcmeIssuer, AcmeRenewalWindow};
 
 use crate::error::AttemptError;
 use crate::http::Https;

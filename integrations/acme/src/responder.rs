@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
-use guideway_model::resource::{AcmeChallenge, AcmeChallengeType};
+use guideway_resources::resource::{AcmeChallenge, AcmeChallengeType};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::service::service_fn;

@@ -1,8 +1,8 @@
 //! When to order, when to try again, and the status that follows. Pure: the time is a parameter.
 
 use aws_lc_rs::digest::{SHA256, digest};
-use guideway_model::meta::{Condition, ConditionStatus, Timestamp};
-use guideway_model::resource::{
+use guideway_resources::meta::{Condition, ConditionStatus, Timestamp};
+use guideway_resources::resource::{
     AcmeBackoff, AcmeCertificate, AcmeCertificateStatus, AcmeIssuer, AcmeOrder, AcmeRenewalWindow,
 };
 

@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use guideway_model::command::{AcmeReport, AcmeStatus};
-use guideway_model::meta::{Timestamp, Uid};
-use guideway_model::resource::{AcmeCertificate, AcmeCertificateStatus, AcmeIssuer, AcmeIssuerStatus, Blob, Secret};
-use guideway_model::{Command, Object, ObjectKey, Outcome, State, sealing};
+use guideway_resources::meta::{Timestamp, Uid};
+use guideway_resources::resource::{
+    AcmeCertificate, AcmeCertificateStatus, AcmeIssuer, AcmeIssuerStatus, Blob, Secret,
+};
+use guideway_resources::{Object, ObjectKey, sealing};
+use guideway_state::command::{AcmeReport, AcmeStatus};
+use guideway_state::{Command, Outcome, State};
 use uuid::Uuid;
 
 use crate::Cluster;

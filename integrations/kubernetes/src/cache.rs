@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use guideway_model::resource::GATEWAY_GROUP;
-use guideway_model::{Kind, ObjectKey};
+use guideway_resources::resource::GATEWAY_GROUP;
+use guideway_resources::{Kind, ObjectKey};
 
 use crate::node_ports::Node;
 use crate::remote::{Remote, object_key};

@@ -32,10 +32,10 @@ mod worker;
 mod writer;
 
 use futures_util::future::BoxFuture;
-use guideway_model::meta::UnixMillis;
-use guideway_model::sealing::Sealer;
-use guideway_model::state::Applied;
-use guideway_model::{Command, Outcome};
+use guideway_resources::meta::UnixMillis;
+use guideway_resources::sealing::Sealer;
+use guideway_state::state::Applied;
+use guideway_state::{Command, Outcome};
 use tokio::sync::watch;
 
 pub use self::manifest::{manifest, manifest_without_gateway_api};

@@ -1,7 +1,8 @@
 //! The objects that a Kubernetes cluster needs to be a source.
 
-use guideway_model::state::{BUILT_IN_CLASS, CONTROLLER_NAME};
-use guideway_model::{Kind, schema};
+use guideway_resources::resource::CONTROLLER_NAME;
+use guideway_resources::{Kind, schema};
+use guideway_state::state::BUILT_IN_CLASS;
 use serde_json::{Value, json};
 
 use crate::cache::WATCHED_KINDS;

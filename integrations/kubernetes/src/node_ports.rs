@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use guideway_model::mirror::{SOURCE_LABEL, has_direct_return, mirrored_uid};
-use guideway_model::resource::{
+use guideway_resources::mirror::{SOURCE_LABEL, has_direct_return, mirrored_uid};
+use guideway_resources::resource::{
     AddressType, EndpointConditions, EndpointPort, EndpointSlice, ExternalTrafficPolicy, IpFamily, Service,
     SliceEndpoint, can_be_endpoint,
 };

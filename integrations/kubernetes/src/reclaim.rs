@@ -1,8 +1,9 @@
 //! Lets a Gateway or Service keep the address that it had in its status when it was first mirrored.
 
-use guideway_model::mirror::{PREVIOUS_ADDRESSES, previous_addresses, source_of};
-use guideway_model::resource::ServiceType;
-use guideway_model::{Object, State};
+use guideway_resources::Object;
+use guideway_resources::mirror::{PREVIOUS_ADDRESSES, previous_addresses, source_of};
+use guideway_resources::resource::ServiceType;
+use guideway_state::State;
 
 use crate::selection::Problem;
 

@@ -3,13 +3,13 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use guideway_model::mirror::{DIRECT_RETURN, PREVIOUS_ADDRESSES, SOURCE_LABEL, mirrored_uid};
-use guideway_model::object::FieldValidation;
-use guideway_model::resource::{
+use guideway_resources::mirror::{DIRECT_RETURN, PREVIOUS_ADDRESSES, SOURCE_LABEL, mirrored_uid};
+use guideway_resources::object::FieldValidation;
+use guideway_resources::resource::{
     EndpointSlice, GATEWAY_GROUP, KubernetesEndpoints, KubernetesSource, Service, ServiceSpec, ServiceType,
 };
-use guideway_model::state::BUILT_IN_CLASS;
-use guideway_model::{Kind, Object, ObjectKey};
+use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_state::state::BUILT_IN_CLASS;
 use serde_json::{Value, json};
 
 /// The only keys of Secrets and ConfigMaps that are stored.
@@ -98,7 +98,7 @@ impl Remote {
 }
 
 /// An object's first validation errors, in one line.
-pub(crate) fn describe(causes: &[guideway_model::outcome::Cause]) -> String {
+pub(crate) fn describe(causes: &[guideway_resources::validation::Cause]) -> String {
     let causes = causes.iter().take(4);
     let causes: Vec<String> = causes
         .map(|cause| format!("{}: {}", cause.field, cause.message))
@@ -137,7 +137,7 @@ fn normalize(source: &KubernetesSource, mut object: Object, links: &Links, statu
         }
         Object::Secret(secret) => {
             let secret = Arc::make_mut(secret);
-            let is_for_probes = secret.secret_type == guideway_model::resource::Secret::HEALTH_CHECK;
+            let is_for_probes = secret.secret_type == guideway_resources::resource::Secret::HEALTH_CHECK;
             secret
                 .data
                 .retain(|key, _| is_for_probes || DATA_KEYS.contains(&key.as_str()));

@@ -1,8 +1,8 @@
 //! The conditions of a KubernetesSource.
 
-use guideway_model::ObjectKey;
-use guideway_model::meta::{Condition, ConditionStatus, Timestamp};
-use guideway_model::resource::KubernetesSource;
+use guideway_resources::ObjectKey;
+use guideway_resources::meta::{Condition, ConditionStatus, Timestamp};
+use guideway_resources::resource::KubernetesSource;
 
 use crate::cache::{Failure, Watch};
 use crate::selection::Problem;

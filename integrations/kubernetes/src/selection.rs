@@ -6,11 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use guideway_model::meta::{LabelSelector, LabelSelectorRequirement};
-use guideway_model::mirror::{MIRRORED_KINDS, has_direct_return, mirrored_from};
-use guideway_model::resource::{EndpointSlice, KubernetesEndpoints, KubernetesSource, Listener};
-use guideway_model::state::CONTROLLER_NAME;
-use guideway_model::{Kind, Object, ObjectKey, State, fair};
+use guideway_plan::fair;
+use guideway_resources::meta::{LabelSelector, LabelSelectorRequirement};
+use guideway_resources::mirror::{MIRRORED_KINDS, has_direct_return, mirrored_from};
+use guideway_resources::resource::{CONTROLLER_NAME, EndpointSlice, KubernetesEndpoints, KubernetesSource, Listener};
+use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_state::State;
 
 use crate::cache::{Cache, Watch};
 use crate::node_ports::{self, Node};

@@ -2,10 +2,10 @@
 //!
 //! Other controllers' conditions and entries keep their content and position, so two controllers never undo each other's writes.
 
-use guideway_model::meta::Timestamp;
-use guideway_model::state::CONTROLLER_NAME;
-use guideway_model::status::condition::CLIENT_ADDRESS_PRESERVED;
-use guideway_model::{Kind, Object, ObjectKey};
+use guideway_resources::meta::Timestamp;
+use guideway_resources::resource::CONTROLLER_NAME;
+use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_status::condition::CLIENT_ADDRESS_PRESERVED;
 use serde_json::{Map, Value, json};
 
 use crate::remote::{Remote, items, parent, text};
@@ -256,7 +256,7 @@ fn merge(
 
 #[cfg(test)]
 mod tests {
-    use guideway_model::resource::KubernetesSource;
+    use guideway_resources::resource::KubernetesSource;
 
     use super::*;
 

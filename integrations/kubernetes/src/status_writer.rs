@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use guideway_model::mirror::mirrored_from;
-use guideway_model::resource::KubernetesSource;
-use guideway_model::state::BUILT_IN_CLASS;
-use guideway_model::{Kind, ObjectKey, State};
+use guideway_resources::mirror::mirrored_from;
+use guideway_resources::resource::KubernetesSource;
+use guideway_resources::{Kind, ObjectKey};
+use guideway_state::State;
+use guideway_state::state::BUILT_IN_CLASS;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};

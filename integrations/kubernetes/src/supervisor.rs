@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_model::meta::Uid;
-use guideway_model::resource::KubernetesSource;
-use guideway_model::{Kind, Object, ObjectKey, State, sealing};
+use guideway_resources::meta::Uid;
+use guideway_resources::resource::KubernetesSource;
+use guideway_resources::{Kind, Object, ObjectKey, sealing};
+use guideway_state::State;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 

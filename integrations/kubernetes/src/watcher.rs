@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use guideway_model::State;
-use guideway_model::resource::KubernetesSource;
+use guideway_resources::resource::KubernetesSource;
+use guideway_state::State;
 use kube::core::WatchEvent;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_model::ObjectKey;
-use guideway_model::meta::ConditionStatus;
-use guideway_model::resource::{KubernetesEndpoints, KubernetesSource};
-use guideway_model::state::Applied;
+use guideway_resources::ObjectKey;
+use guideway_resources::meta::ConditionStatus;
+use guideway_resources::resource::{KubernetesEndpoints, KubernetesSource};
+use guideway_state::state::Applied;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval};

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use guideway_model::meta::Timestamp;
-use guideway_model::mirror::{MIRRORED_KINDS, Mirror};
-use guideway_model::object::spec_equal;
-use guideway_model::resource::{KubernetesSource, KubernetesSourceStatus, Secret};
-use guideway_model::{Command, Kind, Object, ObjectKey, Outcome, Proposal, Refusal, State, sealing};
+use guideway_resources::meta::Timestamp;
+use guideway_resources::mirror::{MIRRORED_KINDS, Mirror};
+use guideway_resources::object::spec_equal;
+use guideway_resources::resource::{KubernetesSource, KubernetesSourceStatus, Secret};
+use guideway_resources::{Kind, Object, ObjectKey, sealing};
+use guideway_state::{Command, Outcome, Proposal, Refusal, State};
 
 use crate::remote::{describe, object_key};
 use crate::report::{self, Check};

@@ -111,7 +111,6 @@ impl DesiredPool {
         watched
     }
 
-
     /// The unhealthy targets to exclude from the tables.
     pub fn excluded(&self, is_down: impl Fn(&CheckTarget) -> bool) -> BTreeSet<CheckTarget> {
         let mut excluded = BTreeSet::new();

@@ -1,6 +1,6 @@
 //! The plan compiler: turns a [`CompilerView`](view::CompilerView) of the replicated state into a plan, incrementally.
 //!
-//! Pure and internal. The stable entry points are in `guideway_model::plan`.
+//! Pure and internal. The stable entry points are in `guideway_plan::plan`.
 #![forbid(unsafe_code)]
 
 pub mod affected;

@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Instant;
 
-use guideway_model::NodeId;
-use guideway_model::floating::{MoveReason, Yield};
+use guideway_plan::NodeId;
+use guideway_plan::floating::{MoveReason, Yield};
 
 use self::decision::{Decision, Rivals};
 pub use self::fault::{Fault, Findings};

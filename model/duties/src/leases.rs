@@ -13,11 +13,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use guideway_model::lease::{WriterLease, WriterLeases};
-use guideway_model::meta::{Timestamp, Uid, UnixMillis};
-use guideway_model::resource::{Backend, SingleWriter, SwitchoverStatus, WriterPhase, WriterStatus};
-use guideway_model::state::Applied;
-use guideway_model::{Command, NodeId, ObjectKey, State};
+use guideway_plan::NodeId;
+use guideway_plan::lease::{WriterLease, WriterLeases};
+use guideway_resources::ObjectKey;
+use guideway_resources::meta::{Timestamp, Uid, UnixMillis};
+use guideway_resources::resource::{Backend, SingleWriter, SwitchoverStatus, WriterPhase, WriterStatus};
+use guideway_state::state::Applied;
+use guideway_state::{Command, State};
 
 use crate::eligibility::Condition;
 

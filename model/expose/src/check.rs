@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use guideway_model::{Kind, fields};
+use guideway_resources::{Kind, fields};
 use serde_json::{Value, json};
 
 /// The values of `healthCheck.active.type` that need no settings. UDP needs a request to send.

@@ -13,7 +13,7 @@ mod ports;
 mod request;
 mod stored;
 
-use guideway_model::Kind;
+use guideway_resources::Kind;
 use serde_json::Value;
 
 use self::check::Check;

@@ -1,6 +1,6 @@
 //! The objects that a service stands for.
 
-use guideway_model::resource::Listener;
+use guideway_resources::resource::Listener;
 use serde_json::{Value, json};
 
 use crate::check::Check;

@@ -108,7 +108,7 @@ pub enum Setting {
 }
 
 /// `spec.forwarding.mode` of a BackendTrafficPolicy.
-pub type Forwarding = guideway_model::resource::ForwardingMode;
+pub type Forwarding = guideway_resources::resource::ForwardingMode;
 
 impl Service {
     pub(crate) fn read(namespace: &str, name: &str, spec: &Value) -> Result<Service, Error> {
@@ -221,7 +221,7 @@ fn not_empty(text: &str) -> Result<String, String> {
 }
 
 fn duration(text: &str) -> Result<String, String> {
-    let length = guideway_model::duration::parse(text).filter(|length| !length.is_zero());
+    let length = guideway_resources::duration::parse(text).filter(|length| !length.is_zero());
     let rule = "must be a duration above zero, such as 30s, 10m or 1h30m";
     length.map(|_| text.to_owned()).ok_or_else(|| rule.to_owned())
 }

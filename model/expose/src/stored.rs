@@ -3,7 +3,7 @@
 //! Server-side apply removes the fields that their manager omits, so the service's fields are sent again. Those of other managers stay
 //! without that.
 
-use guideway_model::resource::Listener;
+use guideway_resources::resource::Listener;
 use serde_json::{Value, json};
 
 use crate::check::Check;

@@ -30,7 +30,6 @@ pub struct LocalHealth {
     pub unreachable: bool,
 }
 
-
 /// The result of a node's last probe of an endpoint. Fetched on demand, never replicated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

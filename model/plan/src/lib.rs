@@ -1,6 +1,6 @@
 //! The interface of a data plane: the [`Plan`] that it serves, and the sessions, pins, health and statistics that it reports.
 //!
-//! Pure, and independent of the state machine. Items have the same paths as in `guideway_model`.
+//! Pure, and independent of the state machine.
 #![forbid(unsafe_code)]
 
 pub mod ban;

@@ -43,7 +43,6 @@ pub struct NodeInfo {
     pub witness: bool,
 }
 
-
 /// Transport protocol of a socket group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Protocol {
@@ -153,7 +152,6 @@ pub struct NodeStats {
     pub host_problems_since: Vec<(String, guideway_resources::meta::UnixMillis)>,
 }
 
-
 /// A node's I/O driver.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DriverInfo {
@@ -162,4 +160,3 @@ pub struct DriverInfo {
     /// Why this driver was selected, in human-readable form.
     pub reason: String,
 }
-

@@ -64,7 +64,6 @@ impl LocalSessionId {
         reserved.find(|(_, other)| *other == mode).map_or(0, |(seat, _)| seat)
     }
 
-
     /// The forwarding mode in which the session began; [`SessionRow::forwarding`] has the current one.
     pub fn forwarding(&self) -> ForwardingMode {
         let mut reserved = LocalSessionId::FORWARDED.into_iter();
@@ -157,7 +156,6 @@ pub struct TcpStats {
     pub unacknowledged: u32,
 }
 
-
 /// A session with the details that lists omit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionDetail {
@@ -190,7 +188,6 @@ pub struct TablePosition {
     pub generation: u32,
 }
 
-
 /// How to sample a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Sampling {
@@ -199,7 +196,6 @@ pub enum Sampling {
     /// Take two samples, to measure throughput.
     Measure,
 }
-
 
 /// Throughput over a short interval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

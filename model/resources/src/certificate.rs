@@ -65,7 +65,6 @@ pub enum InvalidRevocationList {
     },
 }
 
-
 /// A validated certificate chain and its private key. `Debug` omits the key.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ServerCertificate {
@@ -102,7 +101,6 @@ pub enum InvalidCertificate {
     #[error("its private key is not that of the first certificate in data[tls.crt]")]
     KeyOfAnother,
 }
-
 
 /// Parses a plaintext Secret of type `kubernetes.io/tls`. The chain must be PEM with an X.509 leaf, and the key of a
 /// supported type. If the private key includes its public key, that must match the leaf.

@@ -1,6 +1,6 @@
 //! Guideway's resource types, with their defaults, validation and schemas, and the settings that they stand for.
 //!
-//! Pure: no I/O, no clock, no randomness, no async. `guideway_model` re-exports the stable items.
+//! Pure: no I/O, no clock, no randomness, no async.
 #![forbid(unsafe_code)]
 
 pub mod certificate;
@@ -26,3 +26,6 @@ pub mod sealing;
 pub mod settings;
 pub mod srv;
 pub mod validation;
+
+pub use crate::kind::Kind;
+pub use crate::object::{Object, ObjectKey};

@@ -178,6 +178,7 @@ impl Object {
         json
     }
 
+    /// Gives the unset fields that are stored with a default their value.
     pub fn fill_defaults(&mut self) {
         for_each_variant!(self, inner => Arc::make_mut(inner).fill_defaults());
     }

@@ -139,7 +139,6 @@ impl Probe {
             Probe::Sessions => "Passive",
         }
     }
-
 }
 
 /// One send/expect step.
@@ -232,7 +231,6 @@ pub struct CheckTarget {
     /// The check.
     pub check: Arc<Check>,
 }
-
 
 impl CheckTarget {
     /// The address to probe.

@@ -42,7 +42,6 @@ pub trait Sealer: Send + Sync {
 #[error("{0}")]
 pub struct SealerError(pub String);
 
-
 /// A failure to encrypt or decrypt a Secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SealingError {

@@ -19,7 +19,6 @@ pub struct AdminRequest {
     pub outcome: Result<(), String>,
 }
 
-
 /// An administrative operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Act {

@@ -1,6 +1,6 @@
 //! The replicated state machine: commands, [`State::apply`](state::State::apply), snapshots, and the queries that take a state.
 //!
-//! Pure: no I/O, no clock, no randomness, no async. `guideway_model` re-exports the stable items.
+//! Pure: no I/O, no clock, no randomness, no async.
 //!
 //! # Code paths
 //!
@@ -34,3 +34,7 @@ pub mod serving;
 pub mod state;
 pub mod user_event;
 pub mod wire;
+
+pub use crate::command::{Command, Proposal};
+pub use crate::outcome::{Outcome, Refusal};
+pub use crate::state::State;

@@ -51,7 +51,6 @@ pub struct DownVote {
     pub problem: Option<String>,
 }
 
-
 /// An address that a name no longer resolves to. It keeps its existing sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

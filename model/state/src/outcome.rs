@@ -37,7 +37,6 @@ pub enum InvalidJoinToken {
     Used,
 }
 
-
 /// Why a command was refused.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Refusal {

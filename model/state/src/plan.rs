@@ -2,7 +2,8 @@
 
 use std::num::NonZeroUsize;
 
-use guideway_compiler::compile::{Means, compile_sized, table_size};
+pub use guideway_compiler::compile::Means;
+use guideway_compiler::compile::{compile_sized, table_size};
 use guideway_maglev::TableSize;
 use guideway_plan::plan::Plan;
 use guideway_resources::sealing::Sealer;

@@ -27,7 +27,6 @@ pub struct UserEvent {
     pub last: UnixMillis,
 }
 
-
 /// The target of a user's action.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct About {
@@ -93,7 +92,6 @@ pub struct UserEvents {
     next: u64,
     kept: VecDeque<UserEvent>,
 }
-
 
 impl UserEvents {
     /// Maximum number of events.

@@ -87,7 +87,6 @@ impl<'a> Owner<'a> {
         let message = format!("Gateway {gateway} is not accepted ({reason}): {message}");
         Some(("ParentNotAccepted", message))
     }
-
 }
 
 /// The reason and message if the whole Gateway is rejected.

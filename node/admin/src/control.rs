@@ -10,8 +10,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use guideway_dataplane::plane::handover::Counts;
-use guideway_model::pin::PoolNumber;
+use guideway_dataplane::plane::upgrade::Counts;
+use guideway_plan::pin::PoolNumber;
 use guideway_system::channel::Channel;
 use rustix::process::geteuid;
 use serde::{Deserialize, Serialize};

@@ -9,9 +9,10 @@ use guideway_client::{Access, AccessError, Client, RequestError};
 use guideway_config::Config;
 use guideway_consensus::{self as consensus, Founding, InviteError, Joining, LocalClient, LocalClientError};
 use guideway_identity::{JoinToken, KubeconfigServer};
-use guideway_model::meta::Uid;
-use guideway_model::resource::AddressUserKind;
-use guideway_model::{Command, NodeId, Refusal};
+use guideway_plan::NodeId;
+use guideway_resources::meta::Uid;
+use guideway_resources::resource::AddressUserKind;
+use guideway_state::{Command, Refusal};
 use rustix::rand::{GetRandomFlags, getrandom};
 use uuid::Uuid;
 
@@ -136,7 +137,7 @@ async fn join_as(config: &Config, token: &JoinToken, member: Option<&str>, witne
     let joining = Joining {
         token: token.clone(),
         member: member.map(str::to_owned),
-        facts: guideway_model::node::NodeInfo {
+        facts: guideway_plan::node::NodeInfo {
             witness,
             ..node_info::node_info(config)
         },

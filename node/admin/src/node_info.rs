@@ -2,8 +2,8 @@
 
 use guideway_config::Config;
 use guideway_consensus::Names;
-use guideway_model::State;
-use guideway_model::node::NodeInfo;
+use guideway_plan::node::NodeInfo;
+use guideway_state::State;
 
 /// Version of this binary.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -29,4 +29,3 @@ pub fn node_info(config: &Config) -> NodeInfo {
         witness: false,
     }
 }
-

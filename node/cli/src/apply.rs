@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use guideway_client::change_set;
 use guideway_client::{self as client, Access, Client, RequestError};
-use guideway_model::Kind;
+use guideway_resources::Kind;
 use serde_json::{Value, json};
 
 use super::configuration::Scope;

@@ -14,8 +14,8 @@ use guideway_config::Config;
 use guideway_consensus::{
     self as consensus, Backup, BackupError, BackupHeader, RestoreError, Restoring, StartError, Stopped,
 };
-use guideway_model::NodeId;
-use guideway_model::meta::{Timestamp, UnixMillis};
+use guideway_plan::NodeId;
+use guideway_resources::meta::{Timestamp, UnixMillis};
 
 /// Timeout of the whole download.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(600);

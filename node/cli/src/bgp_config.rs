@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use guideway_client::{Access, Client, RequestError};
-use guideway_model::resource::{Announce, IpAddressPool};
+use guideway_resources::resource::{Announce, IpAddressPool};
 
 use self::community::{Community, PoolCommunity};
 use crate::address::REQUEST_TIMEOUT;

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use guideway_admin::membership;
 use guideway_consensus::{Finalized, RotatedKeys, Rotation};
-use guideway_model::State;
+use guideway_state::State;
 
 use super::exit::Failure;
 use super::output::print;

@@ -4,10 +4,10 @@ mod defaults;
 
 use guideway_client::list::matching;
 use guideway_client::{Client, RequestError, discovery};
-use guideway_model::history::is_recorded;
-use guideway_model::object::FieldValidation;
-use guideway_model::rbac::built_in::{ADDED_ROLES, BUILT_IN_ROLES};
-use guideway_model::{Kind, Object};
+use guideway_resources::object::FieldValidation;
+use guideway_resources::{Kind, Object};
+use guideway_state::built_in_roles::{ADDED_ROLES, BUILT_IN_ROLES};
+use guideway_state::history::is_recorded;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 

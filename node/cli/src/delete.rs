@@ -8,7 +8,7 @@ use guideway_client::change_set::delete_atomically;
 use guideway_client::discovery::{self, Resource};
 use guideway_client::list::DEFAULT_LIMIT;
 use guideway_client::{self as client, Client, RequestError};
-use guideway_model::Kind;
+use guideway_resources::Kind;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use guideway_client::{self as client, Access, Client, RequestError};
-use guideway_model::resource::FloatingAddress;
+use guideway_resources::resource::FloatingAddress;
 use hyper::StatusCode;
 use serde_json::Value;
 

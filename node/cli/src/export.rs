@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use clap::Args;
 use guideway_client::{self as client, Client, addresses};
-use guideway_model::Kind;
-use guideway_model::resource::{AddressUserKind, FloatingAddress};
+use guideway_resources::Kind;
+use guideway_resources::resource::{AddressUserKind, FloatingAddress};
 use serde_json::Value;
 
 use super::configuration::{self, Class, Entry, Scope};

@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::{Args, Subcommand, ValueEnum};
 use guideway_kubernetes::kubeconfig::{self, KubeconfigError};
-use guideway_model::resource::KubernetesSource;
+use guideway_resources::resource::KubernetesSource;
 use serde_json::json;
 
 use self::disconnect::DisconnectArgs;

@@ -66,7 +66,7 @@ use guideway_config::{self as config, Config, LoadError};
 use guideway_demo::{self as demo, DemoOptions};
 use guideway_host_check as host_check;
 use guideway_identity::JoinToken;
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 use guideway_system::file_owner;
 
 pub use self::binary::{Binary, RunFailure, RunFailureKind, RunOptions};

@@ -5,8 +5,8 @@ use std::path::Path;
 use guideway_config::Config;
 use guideway_consensus::{BackupHeader, IdentitySummary};
 use guideway_identity::{Digest, JoinToken};
-use guideway_model::NodeId;
-use guideway_model::meta::{Timestamp, UnixMillis};
+use guideway_plan::NodeId;
+use guideway_resources::meta::{Timestamp, UnixMillis};
 use guideway_system::text::{shell, stdout};
 use rustls_pki_types::UnixTime;
 

@@ -4,7 +4,7 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, Subcommand};
 use guideway_client::addresses::GROUP;
 use guideway_client::{self as client, Client, RequestError};
-use guideway_model::resource::AddressRange;
+use guideway_resources::resource::AddressRange;
 use guideway_system::text::percent::encoded;
 use serde_json::{Value, json};
 

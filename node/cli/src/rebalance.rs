@@ -8,7 +8,7 @@ use clap::Args;
 use guideway_client::addresses::GROUP;
 use guideway_client::list::matching;
 use guideway_client::{self as client, Client, RequestError};
-use guideway_model::resource::{Rebalance, RebalancePhase, RebalanceTarget, RebalanceTargetKind};
+use guideway_resources::resource::{Rebalance, RebalancePhase, RebalanceTarget, RebalanceTargetKind};
 use guideway_system::text::columns::aligned;
 use guideway_system::text::percent::encoded;
 use hyper::StatusCode;

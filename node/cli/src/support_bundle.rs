@@ -17,7 +17,7 @@ use futures_util::{StreamExt, stream};
 use guideway_admin::node_info::VERSION;
 use guideway_client::discovery::{self, Resource};
 use guideway_client::{self as client, Access, Client, RequestError};
-use guideway_model::meta::Timestamp;
+use guideway_resources::meta::Timestamp;
 use guideway_system::clock;
 use serde_json::Value;
 

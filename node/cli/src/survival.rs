@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use guideway_client::nodes::items;
-use guideway_model::status::condition::{ACCEPTED, RESOLVED_REFS, SURVIVES_NODE_LOSS};
+use guideway_status::condition::{ACCEPTED, RESOLVED_REFS, SURVIVES_NODE_LOSS};
 use serde::Serialize;
 use serde_json::Value;
 

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use guideway_client::addresses::GROUP;
 use guideway_client::{self as client, Client, RequestError};
-use guideway_model::resource::{Backend, SingleWriter, WriterPhase, WriterStatus};
+use guideway_resources::resource::{Backend, SingleWriter, WriterPhase, WriterStatus};
 use guideway_system::process_tree::ProcessTree;
 use guideway_system::signals::Stop;
 use guideway_system::text::duration;

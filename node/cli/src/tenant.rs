@@ -7,7 +7,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use guideway_client::addresses::GROUP;
 use guideway_client::change_set::ChangeSet;
 use guideway_client::{self as client, Client, RequestError};
-use guideway_model::resource::{AddressRange, AddressSharing, IpAddressPool};
+use guideway_resources::resource::{AddressRange, AddressSharing, IpAddressPool};
 use serde_json::{Value, json};
 
 use super::expose::{Forwarding, dns_label};

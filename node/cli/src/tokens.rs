@@ -12,7 +12,7 @@ use guideway_client::change_set::ChangeSet;
 use guideway_client::tokens::{PATH, generate, now};
 use guideway_client::{self as client, Access, Client, RequestError};
 use guideway_identity::TokenError;
-use guideway_model::meta::{Timestamp, UnixMillis};
+use guideway_resources::meta::{Timestamp, UnixMillis};
 use guideway_system::text::{columns, stdout};
 use serde_json::Value;
 
@@ -155,7 +155,7 @@ async fn list(client: &Client, output: Output) -> Result<String, TokensError> {
 fn lifetime(text: &str) -> Result<Duration, String> {
     const RULE: &str = "must be a duration from 1m to 3650d, such as 12h, 1h30m or 30d";
     const MOST: Duration = Duration::from_secs(3650 * 24 * 3600);
-    guideway_model::duration::parse(text)
+    guideway_resources::duration::parse(text)
         .filter(|found| (Duration::from_secs(60)..=MOST).contains(found))
         .ok_or_else(|| RULE.to_owned())
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use guideway_client::{Access, Client, RequestError};
-use guideway_model::session::Network;
+use guideway_plan::session::Network;
 use guideway_system::signals::Stop;
 use guideway_system::text::duration;
 use hyper::StatusCode;

@@ -83,7 +83,7 @@ pub(super) fn message(condition: &Value) -> &str {
 
 /// Parses the value of a flag such as `--timeout`.
 pub(super) fn positive_duration(text: &str) -> Result<Duration, String> {
-    let parsed = guideway_model::duration::parse(text).filter(|duration| !duration.is_zero());
+    let parsed = guideway_resources::duration::parse(text).filter(|duration| !duration.is_zero());
     parsed.ok_or_else(|| "must be a duration above zero, such as 30s, 10m or 1h30m".to_owned())
 }
 

@@ -1,7 +1,7 @@
 //! Reads floating addresses and their pools.
 
-use guideway_model::meta::{Condition, ConditionStatus};
-use guideway_model::resource::FloatingAddress;
+use guideway_resources::meta::{Condition, ConditionStatus};
+use guideway_resources::resource::FloatingAddress;
 use hyper::StatusCode;
 use serde::de::DeserializeOwned;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use guideway_model::node::DriverInfo;
+use guideway_plan::node::DriverInfo;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

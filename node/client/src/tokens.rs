@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use guideway_identity::{ApiToken, TokenError};
-use guideway_model::meta::{Timestamp, UnixMillis};
+use guideway_resources::meta::{Timestamp, UnixMillis};
 use serde_json::{Value, json};
 
 /// API path of the ApiToken collection.

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use guideway_dataplane::Driver;
-use guideway_model::resource::IpAddressPool;
+use guideway_resources::resource::IpAddressPool;
 use toml::de::DeValue;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
@@ -314,7 +314,7 @@ fn address(text: &str) -> Option<IpAddr> {
 
 /// A duration within `least..=most`.
 fn duration(value: &DeValue<'_>, least: Duration, most: Duration) -> Option<Duration> {
-    let duration = guideway_model::duration::parse(value.as_str()?)?;
+    let duration = guideway_resources::duration::parse(value.as_str()?)?;
     (least..=most).contains(&duration).then_some(duration)
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use guideway_admin::kubeconfig::ADMIN_KUBECONFIG;
 use guideway_client::{Access, Client, addresses};
 use guideway_config::Config;
-use guideway_model::resource::{Announce, FloatingAddress};
+use guideway_resources::resource::{Announce, FloatingAddress};
 
 use super::item::{Item, Subject, Verdict};
 

@@ -10,12 +10,12 @@ use futures_util::future::BoxFuture;
 use guideway_acme::{Cluster, Readiness};
 use guideway_config::Acme;
 use guideway_consensus::Consensus;
-use guideway_model::meta::UnixMillis;
-use guideway_model::node::Role;
-use guideway_model::resource::AcmeChallenge;
-use guideway_model::sealing::Sealer;
-use guideway_model::state::Applied;
-use guideway_model::{Command, Outcome};
+use guideway_plan::node::Role;
+use guideway_resources::meta::UnixMillis;
+use guideway_resources::resource::AcmeChallenge;
+use guideway_resources::sealing::Sealer;
+use guideway_state::state::Applied;
+use guideway_state::{Command, Outcome};
 use tokio::sync::watch;
 
 use crate::controllers::node_name::node_name;

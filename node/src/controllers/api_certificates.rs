@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use guideway_api::ServerTls;
 use guideway_consensus::Consensus;
-use guideway_model::resource::{ApiCertificate, Secret};
-use guideway_model::{certificate, sealing};
+use guideway_resources::resource::{ApiCertificate, Secret};
+use guideway_resources::{certificate, sealing};
 use rustls::client::verify_server_name;
 use rustls::crypto::aws_lc_rs;
 use rustls::server::ParsedCertificate;

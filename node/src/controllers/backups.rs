@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use guideway_config::BackupSchedule;
 use guideway_consensus::{Consensus, ReadError};
-use guideway_model::meta::UnixMillis;
+use guideway_resources::meta::UnixMillis;
 use guideway_system::clock;
 use tokio::sync::watch;
 use tokio::task::{JoinError, spawn_blocking};

@@ -11,10 +11,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_consensus::Consensus;
-use guideway_model::ban::BanTable;
-use guideway_model::meta::UnixMillis;
-use guideway_model::resource::Ban;
-use guideway_model::{Kind, State};
+use guideway_plan::ban::BanTable;
+use guideway_resources::Kind;
+use guideway_resources::meta::UnixMillis;
+use guideway_resources::resource::Ban;
+use guideway_state::State;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 

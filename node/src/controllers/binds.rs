@@ -9,8 +9,10 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use guideway_consensus::Consensus;
-use guideway_model::node::{BindResult, NodeRecord, SocketKey};
-use guideway_model::{Command, Incarnation, State};
+use guideway_plan::Incarnation;
+use guideway_plan::member::NodeRecord;
+use guideway_plan::node::{BindResult, SocketKey};
+use guideway_state::{Command, State};
 use tokio::sync::watch;
 
 use crate::controllers::reserved::Binds;

@@ -8,7 +8,7 @@ mod tracker;
 
 use std::time::Duration;
 
-use guideway_model::state::Applied;
+use guideway_state::state::Applied;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::watch;
 use tokio::task::{JoinError, spawn_blocking};

@@ -12,7 +12,8 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use guideway_consensus::{Consensus, LeaderContact};
 use guideway_dataplane::ClusterLimits;
-use guideway_model::{NodeId, State};
+use guideway_plan::NodeId;
+use guideway_state::State;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use guideway_api::AuditLog;
 use guideway_consensus::Consensus;
-use guideway_model::Command;
-use guideway_model::node::Role;
-use guideway_model::state::Applied;
+use guideway_plan::node::Role;
+use guideway_state::Command;
+use guideway_state::state::Applied;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 

@@ -18,10 +18,11 @@ use std::time::{Duration, Instant};
 
 use guideway_consensus::Consensus;
 use guideway_dataplane::DataPlane;
-use guideway_model::diagnosis::{Cause, Finding, Subject};
-use guideway_model::node::NodeRecord;
-use guideway_model::state::Applied;
-use guideway_model::{Command, Incarnation, State};
+use guideway_plan::Incarnation;
+use guideway_plan::diagnosis::{Cause, Finding, Subject};
+use guideway_plan::member::NodeRecord;
+use guideway_state::state::Applied;
+use guideway_state::{Command, State};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 

@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 
 use guideway_consensus::{Consensus, TransferError};
 use guideway_dataplane::{CloseReason, DataPlane};
-use guideway_model::Incarnation;
-use guideway_model::meta::Uid;
-use guideway_model::node::Role;
-use guideway_model::state::Applied;
+use guideway_plan::Incarnation;
+use guideway_plan::node::Role;
+use guideway_resources::meta::Uid;
+use guideway_state::state::Applied;
 use guideway_system::text::duration;
 use tokio::sync::watch;
 

@@ -22,7 +22,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use guideway_consensus::Consensus;
-use guideway_model::{Incarnation, NodeId};
+use guideway_plan::{Incarnation, NodeId};
 use guideway_vip::{Announcer, Handover, View};
 use tokio::sync::watch;
 use tokio::task::JoinSet;

@@ -11,7 +11,8 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use guideway_consensus::Consensus;
 use guideway_dataplane::{FlowReplicas, ReplicationCursor};
-use guideway_model::{NodeId, State};
+use guideway_plan::NodeId;
+use guideway_state::State;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 

@@ -15,9 +15,10 @@ use std::time::{Duration, Instant};
 use guideway_config::Config;
 use guideway_consensus::Consensus;
 use guideway_forwarding::{Cluster, FloatingAddress, Member};
-use guideway_model::diagnosis::Cause;
-use guideway_model::plan::ListenerName;
-use guideway_model::{NodeId, State};
+use guideway_plan::NodeId;
+use guideway_plan::diagnosis::Cause;
+use guideway_plan::plan::ListenerName;
+use guideway_state::State;
 use guideway_vip::View;
 use tokio::sync::watch;
 

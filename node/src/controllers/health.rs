@@ -17,8 +17,9 @@ use std::time::Duration;
 use guideway_consensus::Consensus;
 use guideway_dataplane::DataPlane;
 use guideway_health::Prober;
-use guideway_model::health::{CheckTarget, LocalHealth, Probe};
-use guideway_model::{Command, Incarnation, State};
+use guideway_plan::Incarnation;
+use guideway_plan::health::{CheckTarget, LocalHealth, Probe};
+use guideway_state::{Command, State};
 use tokio::sync::watch;
 
 use self::closing::Closer;
@@ -251,7 +252,7 @@ fn failing(down: &BTreeMap<CheckTarget, LocalHealth>, checked: usize) -> String 
 
 #[cfg(test)]
 mod tests {
-    use guideway_model::health::{Check, DnsProbe};
+    use guideway_plan::health::{Check, DnsProbe};
 
     use super::*;
 

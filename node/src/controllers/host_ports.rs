@@ -16,10 +16,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use guideway_forwarding::support;
-use guideway_model::node::{BindFailure, BindResult, SocketKey};
-use guideway_model::plan::{Listener, ListenerName, PlanFilter, Route};
-use guideway_model::state::Applied;
-use guideway_model::{Object, Plan, State};
+use guideway_plan::Plan;
+use guideway_plan::node::{BindFailure, BindResult, SocketKey};
+use guideway_plan::plan::{Listener, ListenerName, PlanFilter, Route};
+use guideway_resources::Object;
+use guideway_state::State;
+use guideway_state::state::Applied;
 use guideway_system::private_file::write_private_bytes;
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};

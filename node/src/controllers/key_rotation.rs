@@ -8,7 +8,7 @@ use guideway_admin::kubeconfig::{ADMIN_KUBECONFIG, AdminError};
 use guideway_api::ServerTls;
 use guideway_consensus::{Consensus, Credentials, Keyring};
 use guideway_identity::{CookieKey, has_authority, with_credentials};
-use guideway_model::state::Applied;
+use guideway_state::state::Applied;
 use guideway_vip::Announcer;
 use guideway_vip::wire::HeartbeatKey;
 use tokio::sync::watch;

@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 
 use guideway_consensus::Consensus;
 use guideway_duties::leader::{Term, expiry};
-use guideway_model::meta::UnixMillis;
-use guideway_model::node::Role;
-use guideway_model::{Command, Outcome, State};
+use guideway_plan::node::Role;
+use guideway_resources::meta::UnixMillis;
+use guideway_state::{Command, Outcome, State};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, sleep, timeout};
 

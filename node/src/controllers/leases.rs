@@ -11,8 +11,8 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use guideway_consensus::Consensus;
-use guideway_model::Command;
-use guideway_model::node::Role;
+use guideway_plan::node::Role;
+use guideway_state::Command;
 use tokio::sync::Notify;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 

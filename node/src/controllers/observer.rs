@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use guideway_dataplane::Observer;
-use guideway_model::node::{BindFailure, BindResult, SocketKey};
-use guideway_model::plan::Listener;
-use guideway_model::state::Applied;
+use guideway_plan::node::{BindFailure, BindResult, SocketKey};
+use guideway_plan::plan::Listener;
+use guideway_state::state::Applied;
 use tokio::sync::watch;
 
 use crate::controllers::host_ports::HostPorts;

@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use guideway_config::{Config, keys};
-use guideway_model::Plan;
-use guideway_model::health::CheckTarget;
-use guideway_model::node::Protocol;
-use guideway_model::plan::{Entry, Listener, Pool};
+use guideway_plan::Plan;
+use guideway_plan::health::CheckTarget;
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::{Entry, Listener, Pool};
 use guideway_system::egress::is_local;
 
 /// The management sockets, each with its configuration key.

@@ -16,9 +16,9 @@ use futures_util::future::{BoxFuture, OptionFuture};
 use guideway_consensus::{Consensus, ProposeError};
 use guideway_dataplane::DataPlane;
 use guideway_duties::pins::{Answer, Ended, Reconciler, View};
-use guideway_model::pin::{Holder, PinKey, Pins, Replacement};
-use guideway_model::state::Applied;
-use guideway_model::{Command, Outcome};
+use guideway_plan::pin::{Holder, PinKey, Pins, Replacement};
+use guideway_state::state::Applied;
+use guideway_state::{Command, Outcome};
 use guideway_system::text::duration;
 use tokio::sync::watch;
 

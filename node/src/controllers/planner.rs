@@ -19,11 +19,12 @@ use std::time::{Duration, Instant};
 
 use guideway_consensus::{Consensus, Sealing};
 use guideway_dataplane::DataPlane;
-use guideway_model::diagnosis::{advice, explain};
-use guideway_model::plan::{self, Means};
-use guideway_model::sealing::{Sealer, SealerError};
-use guideway_model::state::Applied;
-use guideway_model::{NodeId, Plan};
+use guideway_plan::diagnosis::{advice, explain};
+use guideway_plan::{NodeId, Plan};
+use guideway_resources::sealing::{Sealer, SealerError};
+use guideway_state::plan;
+use guideway_state::plan::Means;
+use guideway_state::state::Applied;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinError;

@@ -10,11 +10,13 @@ use std::time::Duration;
 
 use guideway_consensus::Consensus;
 use guideway_dataplane::{DatagramProbe, PortProbe, PortState};
-use guideway_model::node::{BindAddress, BindResult, NodeRecord, Protocol};
-use guideway_model::plan::{Listener, ListenerName};
-use guideway_model::serving::{is_forwarded_from_start, may_be_forwarded};
-use guideway_model::traffic::{Key, Stats, StatsQuery};
-use guideway_model::{NodeId, Plan, State};
+use guideway_plan::member::NodeRecord;
+use guideway_plan::node::{BindAddress, BindResult, Protocol};
+use guideway_plan::plan::{Listener, ListenerName};
+use guideway_plan::traffic::{Key, Stats, StatsQuery};
+use guideway_plan::{NodeId, Plan};
+use guideway_state::State;
+use guideway_state::serving::{is_forwarded_from_start, may_be_forwarded};
 use tokio::sync::watch;
 use tokio::time::sleep;
 

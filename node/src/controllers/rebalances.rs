@@ -9,11 +9,12 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use guideway_consensus::Consensus;
 use guideway_duties::rebalance::{Closes, NodeCount, Planner, ROUND};
-use guideway_model::meta::Uid;
-use guideway_model::node::Role;
-use guideway_model::resource::{Rebalance, RebalancePhase, RebalanceStatus};
-use guideway_model::state::Applied;
-use guideway_model::{Command, NodeId, Outcome};
+use guideway_plan::NodeId;
+use guideway_plan::node::Role;
+use guideway_resources::meta::Uid;
+use guideway_resources::resource::{Rebalance, RebalancePhase, RebalanceStatus};
+use guideway_state::state::Applied;
+use guideway_state::{Command, Outcome};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout};
 
 use crate::rpc::{RpcClient, RpcRequest, RpcResponse};

@@ -10,10 +10,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use guideway_config::Config;
 use guideway_dataplane::DataPlane;
-use guideway_model::node::{BindFailure, BindResult, Protocol, SocketKey};
-use guideway_model::plan::Listener;
-use guideway_model::state::Applied;
-use guideway_model::{Plan, State};
+use guideway_plan::Plan;
+use guideway_plan::node::{BindFailure, BindResult, Protocol, SocketKey};
+use guideway_plan::plan::Listener;
+use guideway_state::State;
+use guideway_state::state::Applied;
 use guideway_system::egress::chosen_for;
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};

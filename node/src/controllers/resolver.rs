@@ -15,8 +15,9 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use guideway_config::Dns;
 use guideway_consensus::Consensus;
-use guideway_model::srv::{self, SrvGroup};
-use guideway_model::{Command, Incarnation, State};
+use guideway_plan::Incarnation;
+use guideway_resources::srv::{self, SrvGroup};
+use guideway_state::{Command, State};
 use tokio::sync::watch;
 
 use self::answers::{Answers, Resolved, ResolvedSrv};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use guideway_model::resource::AcmeChallenge;
+use guideway_resources::resource::AcmeChallenge;
 use serde::{Deserialize, Serialize};
 
 /// The state of each committed challenge that this node has seen.

@@ -13,14 +13,14 @@ use std::time::Duration;
 
 use guideway_dataplane::{CloseReason, DataPlane, ExternalReporter, ExternalSessions, IdleSession, Tracer};
 use guideway_forwarding::{Forwarder, Reason, support};
-use guideway_model::Plan;
-use guideway_model::diagnosis::{Counts, Subject};
-use guideway_model::node::{BindAddress, BindFailure, Protocol, SocketKey};
-use guideway_model::plan::{
+use guideway_plan::Plan;
+use guideway_plan::diagnosis::{Counts, Subject};
+use guideway_plan::node::{BindAddress, BindFailure, Protocol, SocketKey};
+use guideway_plan::plan::{
     EndpointPhase, Entry, Listener, ListenerName, ListenerService, PlanFilter, Pool, Route, TlsHandling,
 };
-use guideway_model::resource::{ForwardingMode, PortRange};
-use guideway_model::session::{LocalSessionId, SessionDetail, SessionRow};
+use guideway_plan::session::{LocalSessionId, SessionDetail, SessionRow};
+use guideway_resources::resource::{ForwardingMode, PortRange};
 use tokio::sync::{Notify, watch};
 
 use self::host_ports::HostPorts;

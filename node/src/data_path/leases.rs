@@ -7,9 +7,10 @@ use guideway_admin::control::{DelegatedLease, LeaseRequest};
 use guideway_dataplane::LeaseTable;
 use guideway_duties::eligibility::Condition;
 use guideway_duties::leases::Leases;
-use guideway_model::lease::{WriterLease, WriterLeases};
-use guideway_model::state::Applied;
-use guideway_model::{NodeId, ObjectKey};
+use guideway_plan::NodeId;
+use guideway_plan::lease::{WriterLease, WriterLeases};
+use guideway_resources::ObjectKey;
+use guideway_state::state::Applied;
 
 use super::forwarding::Forwarding;
 
@@ -162,8 +163,8 @@ impl LeasePublisher {
 
 #[cfg(test)]
 mod tests {
-    use guideway_model::lease::Access;
-    use guideway_model::pin::PoolNumber;
+    use guideway_plan::lease::Access;
+    use guideway_plan::pin::PoolNumber;
 
     use super::*;
 

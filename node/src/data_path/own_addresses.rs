@@ -7,9 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use guideway_model::health::CheckTarget;
-use guideway_model::plan::{Entry, Route};
-use guideway_model::{Kind, Object, ObjectKey, Plan, State};
+use guideway_plan::Plan;
+use guideway_plan::health::CheckTarget;
+use guideway_plan::plan::{Entry, Route};
+use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_state::State;
 use guideway_system::egress::is_local;
 
 use crate::system::routing::RoutingTable;

@@ -14,16 +14,17 @@ use guideway_api::ports::{
     Staleness, TraceResponse, UserEvents,
 };
 use guideway_consensus::{Consensus, LeaderContact, ProposeError, Quorum, ReadError};
-use guideway_model::health::CheckTarget;
-use guideway_model::meta::UnixMillis;
-use guideway_model::node::NodeView;
-use guideway_model::resource::{Rebalance, RebalanceStatus};
-use guideway_model::sealing::Sealer;
-use guideway_model::state::Applied;
-use guideway_model::trace::TraceQuery;
-use guideway_model::traffic::{ClosedQuery, StatsQuery};
-use guideway_model::user_event::{About, Act};
-use guideway_model::{Command, NodeId, State};
+use guideway_plan::NodeId;
+use guideway_plan::health::CheckTarget;
+use guideway_plan::member::NodeView;
+use guideway_plan::trace::TraceQuery;
+use guideway_plan::traffic::{ClosedQuery, StatsQuery};
+use guideway_resources::meta::UnixMillis;
+use guideway_resources::resource::{Rebalance, RebalanceStatus};
+use guideway_resources::sealing::Sealer;
+use guideway_state::state::Applied;
+use guideway_state::user_event::{About, Act};
+use guideway_state::{Command, State};
 use tokio::sync::watch;
 
 use crate::controllers::floating::HeartbeatView;

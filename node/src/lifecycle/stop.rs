@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use guideway_consensus::{Consensus, TransferError};
 use guideway_dataplane::{DataPlane, ShutdownReport};
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 use guideway_system::text::duration;
 use tokio::time::timeout;
 

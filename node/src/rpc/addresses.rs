@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use guideway_model::Incarnation;
-use guideway_model::resource::MoveReport;
+use guideway_plan::Incarnation;
+use guideway_resources::resource::MoveReport;
 use guideway_vip::{Sender, SenderCapture};
 use serde::{Deserialize, Serialize};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use guideway_consensus::Consensus;
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 
 use super::{RpcRequest, RpcResponse, encode};
 

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use guideway_dataplane::DataPlane;
-use guideway_model::State;
-use guideway_model::node::Protocol;
+use guideway_plan::node::Protocol;
+use guideway_state::State;
 
 use super::RpcResponse;
 use crate::data_path::DataPath;

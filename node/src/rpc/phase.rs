@@ -7,8 +7,8 @@ use std::net::IpAddr;
 
 use guideway_api::AuditLog;
 use guideway_health::Prober;
-use guideway_model::node::NodeStats;
-use guideway_model::state::Applied;
+use guideway_plan::node::NodeStats;
+use guideway_state::state::Applied;
 use guideway_system::egress;
 use tokio::sync::watch;
 

@@ -5,12 +5,13 @@ use std::net::SocketAddr;
 
 use guideway_dataplane::{CloseReason, DataPlane};
 use guideway_duties::rebalance::{CloseOrder, Closes, NodeCount, ROUND, first_to_close};
-use guideway_model::meta::Uid;
-use guideway_model::node::Protocol;
-use guideway_model::plan::ListenerName;
-use guideway_model::session::{LocalSessionId, SessionState};
-use guideway_model::traffic::{Key, RouteName, StatsQuery};
-use guideway_model::{ObjectKey, Plan};
+use guideway_plan::Plan;
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::ListenerName;
+use guideway_plan::session::{LocalSessionId, SessionState};
+use guideway_plan::traffic::{Key, RouteName, StatsQuery};
+use guideway_resources::ObjectKey;
+use guideway_resources::meta::Uid;
 use tokio::time::{Instant, sleep_until};
 
 use crate::data_path::DataPath;

@@ -10,9 +10,10 @@ use futures_util::future::{join_all, select_ok};
 use guideway_api::ports::{RolloutQuery, RouteObservation};
 use guideway_dataplane::DataPlane;
 use guideway_health::Prober;
-use guideway_model::diagnosis::{Basis, Cause, Counts, Finding, Subject};
-use guideway_model::health::{CheckTarget, Probe};
-use guideway_model::{ObjectKey, State, serving};
+use guideway_plan::diagnosis::{Basis, Cause, Counts, Finding, Subject};
+use guideway_plan::health::{CheckTarget, Probe};
+use guideway_resources::ObjectKey;
+use guideway_state::{State, serving};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 

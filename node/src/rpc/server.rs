@@ -10,11 +10,13 @@ use futures_util::future::BoxFuture;
 use guideway_api::ports::{AuditQuery, RolloutQuery};
 use guideway_dataplane::{CloseReason, ClusterLimits, DataPlane, FlowReplicas};
 use guideway_forwarding::Forwarder;
-use guideway_model::health::{CheckTarget, Met};
-use guideway_model::impact::{Comparison, Deadlines, EffectCounts};
-use guideway_model::node::Protocol;
-use guideway_model::session::{LocalSessionId, SessionDetail, SessionEvents, SessionQuery, WatchCursor};
-use guideway_model::{Command, Incarnation, Proposal, State, plan};
+use guideway_plan::Incarnation;
+use guideway_plan::health::{CheckTarget, Met};
+use guideway_plan::node::Protocol;
+use guideway_plan::session::{LocalSessionId, SessionDetail, SessionEvents, SessionQuery, WatchCursor};
+use guideway_state::impact::{Comparison, Deadlines, EffectCounts};
+use guideway_state::plan;
+use guideway_state::{Command, Proposal, State};
 use tokio::sync::watch;
 
 use super::diagnostics::Diagnostics;
@@ -132,7 +134,7 @@ impl RpcServer {
         Some(encode(&RpcResponse::AuditLines(lines.ok()?)))
     }
 
-    async fn relay_offer(&self, node: guideway_model::NodeId) -> Option<Bytes> {
+    async fn relay_offer(&self, node: guideway_plan::NodeId) -> Option<Bytes> {
         let offer = self.data_path()?.relay_offer(node).await?;
         Some(encode(&RpcResponse::AddressFaults(offer)))
     }

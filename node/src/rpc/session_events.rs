@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use guideway_dataplane::{DataPlane, SessionEvent as WorkerEvent, SessionWatch};
-use guideway_model::session::{SessionEvent, SessionEventQuery, SessionEvents};
+use guideway_plan::session::{SessionEvent, SessionEventQuery, SessionEvents};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep_until};
 

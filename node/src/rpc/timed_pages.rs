@@ -9,8 +9,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
 use guideway_dataplane::DataPlane;
-use guideway_model::session::{SessionFilter, SessionPage, SessionQuery, SessionRow, SortKey, SortValue};
-use guideway_model::{Incarnation, NodeId};
+use guideway_plan::session::{SessionFilter, SessionPage, SessionQuery, SessionRow, SortKey, SortValue};
+use guideway_plan::{Incarnation, NodeId};
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use guideway_api::ports::TraceResponse;
-use guideway_model::NodeId;
-use guideway_model::trace::TraceQuery;
+use guideway_plan::NodeId;
+use guideway_plan::trace::TraceQuery;
 
 use super::{RpcClient, RpcRequest, RpcResponse};
 use crate::data_path::DataPath;

@@ -11,8 +11,8 @@ use std::io::{BufRead, BufReader};
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use guideway_model::node::Protocol;
 use guideway_netlink::Netlink;
+use guideway_plan::node::Protocol;
 
 /// The states `TCP_LISTEN` and, for a UDP socket that is not connected, `TCP_CLOSE`.
 const LISTENING: &str = "0A";

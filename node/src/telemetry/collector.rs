@@ -7,15 +7,18 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use guideway_consensus::Consensus;
 use guideway_metrics::{Metric, MetricKind};
-use guideway_model::certificate::certificate_info;
-use guideway_model::meta::Timestamp;
-use guideway_model::node::Protocol;
-use guideway_model::plan::{ListenerService, TlsHandling};
-use guideway_model::problems::{self, Entry, Severity};
-use guideway_model::resource::Announce;
-use guideway_model::serving::{self, Problems};
-use guideway_model::traffic::{Availability, Key, inventory_with};
-use guideway_model::{Kind, Object, ObjectKey, Plan, State};
+use guideway_plan::Plan;
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::{ListenerService, TlsHandling};
+use guideway_plan::traffic::Key;
+use guideway_resources::certificate::certificate_info;
+use guideway_resources::meta::Timestamp;
+use guideway_resources::resource::Announce;
+use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_state::State;
+use guideway_state::inventory::{Availability, inventory_with};
+use guideway_state::problems::{self, Entry, Severity};
+use guideway_state::serving::{self, Problems};
 
 use crate::data_path::CurrentPlan;
 use crate::system::process::ProcessStats;

@@ -3,7 +3,7 @@
 pub(crate) mod list;
 
 use guideway_consensus::Consensus;
-use guideway_model::State;
+use guideway_state::State;
 use metrics::{Counter, Gauge, Histogram};
 
 use crate::system::process;
@@ -168,7 +168,7 @@ impl NodeMetrics {
     }
 
     /// The size of the configuration history.
-    pub(crate) fn history(&self, history: &guideway_model::history::History) {
+    pub(crate) fn history(&self, history: &guideway_state::history::History) {
         self.history_revisions.set(count(history.revisions().count()));
         self.history_bytes.set(count(history.bytes()));
     }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use guideway_api::ports::ReadinessCheck;
 use guideway_duties::eligibility::Fault;
-use guideway_model::node::SocketKey;
+use guideway_plan::node::SocketKey;
 use metrics::Gauge;
 
 /// The conditions for readiness. Clones share them.

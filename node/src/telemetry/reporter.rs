@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use guideway_consensus::Consensus;
-use guideway_model::{Command, Outcome};
+use guideway_state::{Command, Outcome};
 use metrics::Counter;
 
 /// First wait after a report that was not committed; doubles up to [`MAX_BACKOFF`].

@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use guideway_model::Incarnation;
-use guideway_model::user_event::{About, Act, UserEvent, UserEvents};
+use guideway_plan::Incarnation;
+use guideway_state::user_event::{About, Act, UserEvent, UserEvents};
 use guideway_system::clock::now;
 use metrics::Gauge;
 

@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use guideway_model::meta::UnixMillis;
+use guideway_resources::meta::UnixMillis;
 
 /// Now. A clock before 1970 counts as 1970.
 pub fn now() -> UnixMillis {

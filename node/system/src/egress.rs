@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-use guideway_model::Plan;
-use guideway_model::plan::Entry;
+use guideway_plan::Plan;
+use guideway_plan::plan::Entry;
 
 /// Maximum route lookups per address family, lowest addresses first. Endpoints in one subnet usually share a source.
 const MAX_LOOKUPS: usize = 256;

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use guideway_chaos_tests::Addresses;
-use guideway_model::Plan;
 use guideway_node::config::Config;
 use guideway_node::lifecycle::Node;
 use guideway_node::parts::Parts;
+use guideway_plan::Plan;
 
 use crate::node::{TestNode, by_address, echo};
 use crate::process::expect;

@@ -1,8 +1,8 @@
 //! Impersonation: `kubectl --as` and `--as-group`.
 
 use axum::http::HeaderMap;
-use guideway_model::State;
-use guideway_model::rbac::{AUTHENTICATED, Attributes, ResourceAttributes, User, authorize};
+use guideway_state::State;
+use guideway_state::rbac::{AUTHENTICATED, Attributes, ResourceAttributes, User, authorize};
 
 use crate::http::auth_failure::Refused;
 use crate::http::status::Status;

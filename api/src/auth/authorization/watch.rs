@@ -1,6 +1,6 @@
 //! Re-authorizes a running watch.
 
-use guideway_model::State;
+use guideway_state::State;
 use tokio::time::{Duration, Instant};
 
 use super::{check_in, requested_name};

@@ -1,10 +1,10 @@
 //! Authenticates ID tokens that are sent as bearer tokens.
 
 use axum::http::HeaderMap;
-use guideway_model::State;
-use guideway_model::rbac::User;
-use guideway_model::resource::OidcProvider;
 use guideway_oidc::{Claims, IdTokenError, ProviderError};
+use guideway_resources::resource::OidcProvider;
+use guideway_state::State;
+use guideway_state::rbac::User;
 
 use crate::context::Server;
 use crate::http::auth_failure::Refused;

@@ -5,11 +5,12 @@
 
 use std::sync::Arc;
 
-use guideway_model::command::Part;
-use guideway_model::meta::Timestamp;
-use guideway_model::resource::ApiToken;
-use guideway_model::{Command, Object, State};
 use guideway_oidc::{Claims, Client};
+use guideway_resources::Object;
+use guideway_resources::meta::Timestamp;
+use guideway_resources::resource::ApiToken;
+use guideway_state::command::Part;
+use guideway_state::{Command, State};
 use tokio::task::JoinHandle;
 
 use super::{bearer, sign_in};

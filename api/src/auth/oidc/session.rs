@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
-use guideway_model::meta::{ObjectMeta, Timestamp, Uid};
-use guideway_model::resource::{ApiToken, ApiTokenSpec, OidcProvider};
-use guideway_model::{Command, Kind, Object, ObjectKey, State};
 use guideway_oidc::Identity;
+use guideway_resources::meta::{ObjectMeta, Timestamp, Uid};
+use guideway_resources::resource::{ApiToken, ApiTokenSpec, OidcProvider};
+use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_state::{Command, State};
 use uuid::Uuid;
 
 use super::revalidation;

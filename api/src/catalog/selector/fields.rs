@@ -1,6 +1,6 @@
 //! `fieldSelector`: `metadata.name=web,metadata.namespace!=default`.
 
-use guideway_model::meta::ObjectMeta;
+use guideway_resources::meta::ObjectMeta;
 
 /// Maximum characters of client input quoted in an error.
 const MAX_QUOTED_CHARS: usize = 200;

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use guideway_model::fair;
+use guideway_plan::fair;
 
 use crate::http::connections::InUse;
 

@@ -1,6 +1,6 @@
 //! Formatters for table cells.
 
-use guideway_model::meta::Timestamp;
+use guideway_resources::meta::Timestamp;
 use serde_json::Value;
 
 use super::age::human;

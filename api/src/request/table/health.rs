@@ -2,9 +2,10 @@
 
 use std::fmt;
 
-use guideway_model::state::Applied;
-use guideway_model::status::condition::HEALTHY;
-use guideway_model::{ObjectKey, State};
+use guideway_resources::ObjectKey;
+use guideway_state::State;
+use guideway_state::state::Applied;
+use guideway_status::condition::HEALTHY;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -102,7 +103,7 @@ fn problem(object: &Value) -> Option<&str> {
         // The column's name for this state is released.
         let reason = condition["reason"].as_str();
         return reason.map(|reason| {
-            if reason == guideway_model::serving::ENDPOINTS_DOWN {
+            if reason == guideway_state::serving::ENDPOINTS_DOWN {
                 "NoEndpointUp"
             } else {
                 reason

@@ -1,6 +1,6 @@
 //! The columns that say whether a route's connections survive the loss of their node.
 
-use guideway_model::status::condition::{ACCEPTED, RESOLVED_REFS, SURVIVES_NODE_LOSS};
+use guideway_status::condition::{ACCEPTED, RESOLVED_REFS, SURVIVES_NODE_LOSS};
 use serde_json::Value;
 
 use super::Column;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 
 use crate::ports::{AuditLine, AuditPage, AuditPosition};
 

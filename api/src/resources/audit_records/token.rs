@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 
 use super::merge::Cursor;
 use crate::http::status::Status;

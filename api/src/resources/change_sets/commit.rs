@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use guideway_model::history::Safeguards;
-use guideway_model::serving::ChangeEffect;
-use guideway_model::{Command, Object, Outcome, Refusal, State};
+use guideway_resources::Object;
+use guideway_state::history::Safeguards;
+use guideway_state::serving::ChangeEffect;
+use guideway_state::{Command, Outcome, Refusal, State};
 
 use crate::context::Server;
 use crate::http::errors::{not_committed, object_of, refused};

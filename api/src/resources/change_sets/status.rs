@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use guideway_model::history::is_generated;
-use guideway_model::meta::Timestamp;
-use guideway_model::{Kind, Object, ObjectKey, State};
+use guideway_resources::meta::Timestamp;
+use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_state::State;
+use guideway_state::history::is_generated;
 use serde_json::{Value, json};
 
 use super::commit::{Commit, Written};
@@ -44,7 +45,7 @@ pub(super) async fn of(
         let routes = written
             .objects
             .iter()
-            .flat_map(|object| guideway_model::serving::routes_using(before, object));
+            .flat_map(|object| guideway_state::serving::routes_using(before, object));
         let keys = routes.chain(written.objects.iter().map(Object::key));
         let keys = keys.filter(|key| rollouts::may_get(before, commit.caller, key));
         let index = server.cluster.watch().borrow().index;
@@ -87,7 +88,7 @@ fn deleted_routes(before: &State, results: &[AppliedObject], objects: &[Object])
         .zip(objects)
         .filter(|(applied, _)| applied.result == ApplyResult::Deleted);
     let with_generated = |(_, object): (_, &Object)| {
-        let routes = guideway_model::serving::routes_using(before, object).into_iter();
+        let routes = guideway_state::serving::routes_using(before, object).into_iter();
         let generated = routes.filter(|route| before.get(route).is_some_and(is_generated));
         Vec::from_iter(
             generated

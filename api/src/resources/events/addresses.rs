@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use guideway_model::Object;
-use guideway_model::floating::MoveReason;
-use guideway_model::meta::UnixMillis;
-use guideway_model::resource::FloatingAddress;
+use guideway_plan::floating::MoveReason;
+use guideway_resources::Object;
+use guideway_resources::meta::UnixMillis;
+use guideway_resources::resource::FloatingAddress;
 use serde_json::Value;
 
 use super::encode;

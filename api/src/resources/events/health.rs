@@ -1,8 +1,8 @@
 //! Endpoint health Events, one for each route that uses the endpoint.
 
-use guideway_model::State;
-use guideway_model::health::CheckTarget;
-use guideway_model::meta::UnixMillis;
+use guideway_plan::health::CheckTarget;
+use guideway_resources::meta::UnixMillis;
+use guideway_state::State;
 use serde_json::Value;
 
 use super::encode;

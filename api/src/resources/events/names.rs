@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use guideway_model::State;
-use guideway_model::meta::UnixMillis;
-use guideway_model::state::Renaming;
+use guideway_resources::meta::UnixMillis;
+use guideway_state::State;
+use guideway_state::state::Renaming;
 use serde_json::Value;
 
 use super::encode;

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use guideway_model::meta::UnixMillis;
-use guideway_model::resource::{Rebalance, RebalancePhase};
-use guideway_model::state::RebalanceEvent;
-use guideway_model::{Object, State};
+use guideway_resources::Object;
+use guideway_resources::meta::UnixMillis;
+use guideway_resources::resource::{Rebalance, RebalancePhase};
+use guideway_state::State;
+use guideway_state::state::RebalanceEvent;
 use serde_json::Value;
 
 use super::encode;

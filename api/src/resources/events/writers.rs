@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use guideway_model::Object;
-use guideway_model::meta::UnixMillis;
-use guideway_model::resource::Backend;
+use guideway_resources::Object;
+use guideway_resources::meta::UnixMillis;
+use guideway_resources::resource::Backend;
 use serde_json::Value;
 
 use super::encode;

@@ -3,9 +3,10 @@
 use axum::body::Body;
 use axum::http::{HeaderMap, Response, StatusCode};
 use guideway_expose::{APPLY_MANAGER, Error, KINDS, MANAGER, Plan, Spec};
-use guideway_model::object::FieldValidation;
-use guideway_model::outcome::{Cause, CauseReason};
-use guideway_model::{Kind, ObjectKey, State};
+use guideway_resources::object::FieldValidation;
+use guideway_resources::validation::{Cause, CauseReason};
+use guideway_resources::{Kind, ObjectKey};
+use guideway_state::State;
 use serde_json::{Value, json};
 
 use super::{encode, own_objects, readable, status};

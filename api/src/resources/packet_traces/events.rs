@@ -1,10 +1,10 @@
 //! Turns the nodes' trace events into their API form, with a message for each.
 
-use guideway_model::meta::{Timestamp, UnixMillis};
-use guideway_model::node::Protocol;
-use guideway_model::plan::Why;
-use guideway_model::resource::ForwardingMode;
-use guideway_model::trace::{Packet, PacketKind, Peer, Step, TraceEvent};
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::Why;
+use guideway_plan::trace::{Packet, PacketKind, Peer, Step, TraceEvent};
+use guideway_resources::meta::{Timestamp, UnixMillis};
+use guideway_resources::resource::ForwardingMode;
 
 use crate::resources::types::packet_trace::{Action, EventEntry, PacketEntry};
 use crate::resources::types::{ChoiceReason, ListenerRef};

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use guideway_model::NodeId;
-use guideway_model::node::Protocol;
-use guideway_model::outcome::{Cause, CauseReason};
-use guideway_model::session::Network;
-use guideway_model::trace::{TraceCursor, TraceFilter};
+use guideway_plan::NodeId;
+use guideway_plan::node::Protocol;
+use guideway_plan::session::Network;
+use guideway_plan::trace::{TraceCursor, TraceFilter};
+use guideway_resources::validation::{Cause, CauseReason};
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -4,9 +4,9 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
-use guideway_model::flow::{FlowKey, FlowParts};
-use guideway_model::node::Protocol;
-use guideway_model::pin::{PinKey, PoolNumber};
+use guideway_plan::flow::{FlowKey, FlowParts};
+use guideway_plan::node::Protocol;
+use guideway_plan::pin::{PinKey, PoolNumber};
 
 /// Writes and reads the name of a pin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

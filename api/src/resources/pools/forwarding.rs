@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use guideway_model::plan::{EndpointPhase, Entry, Pool};
-use guideway_model::resource::{ForwardingMode, PortRange};
+use guideway_plan::plan::{EndpointPhase, Entry, Pool};
+use guideway_resources::resource::{ForwardingMode, PortRange};
 
 use crate::resources::types::pool::{PoolForwarding, ReturnPath};
 

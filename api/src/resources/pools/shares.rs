@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use guideway_model::plan::{EndpointPhase, Entry, Pool};
-use guideway_model::review::balancing_notes;
+use guideway_plan::plan::{EndpointPhase, Entry, Pool};
+use guideway_state::review::balancing_notes;
 
 use crate::resources::types::pool::{EndpointState, PoolEndpoint, PoolStatus, RejectedBackend};
 

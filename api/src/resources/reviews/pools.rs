@@ -7,10 +7,12 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::Response;
-use guideway_model::impact::moved_rows;
-use guideway_model::outcome::{Cause, CauseReason};
-use guideway_model::plan::{self, Plan};
-use guideway_model::{Object, State};
+use guideway_plan::plan::Plan;
+use guideway_resources::Object;
+use guideway_resources::validation::{Cause, CauseReason};
+use guideway_state::State;
+use guideway_state::impact::moved_rows;
+use guideway_state::plan;
 
 use super::{decode, not_applied};
 use crate::auth::authorization;

@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use guideway_model::node::Protocol;
-use guideway_model::outcome::{Cause, CauseReason};
+use guideway_plan::node::Protocol;
+use guideway_resources::validation::{Cause, CauseReason};
 use serde_json::Value;
 
 use crate::resources::types::from_json;

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use guideway_model::history::{Action, ObjectChange, Revision};
-use guideway_model::rbac::{Attributes, ResourceAttributes, User, authorize, held};
-use guideway_model::{Kind, ObjectKey, State};
+use guideway_resources::{Kind, ObjectKey};
+use guideway_state::State;
+use guideway_state::history::{Action, ObjectChange, Revision};
+use guideway_state::rbac::{Attributes, ResourceAttributes, User, authorize, held};
 
 /// Filters one state's history for one user.
 pub(crate) struct Visibility<'a> {

@@ -1,8 +1,8 @@
 //! Orders the writes of a rollback. Each is admitted against the state that the earlier ones leave, so a pool can be
 //! deleted only after its Gateways, and a quota may have to be raised first.
 
-use guideway_model::history::rollback_rank;
-use guideway_model::{Command, Outcome, Proposal, State};
+use guideway_state::history::rollback_rank;
+use guideway_state::{Command, Outcome, Proposal, State};
 
 use super::plan::Step;
 

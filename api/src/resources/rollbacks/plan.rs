@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use guideway_model::command::Part;
-use guideway_model::history::{Action, ObjectChange, is_generated, is_recorded, originals};
-use guideway_model::meta::Uid;
-use guideway_model::object::validate_update;
-use guideway_model::outcome::{Cause, CauseReason};
-use guideway_model::sealing::Sealer;
-use guideway_model::{Command, Kind, Object, ObjectKey, State, sealing};
+use guideway_resources::meta::Uid;
+use guideway_resources::object::validate_update;
+use guideway_resources::sealing::{self, Sealer};
+use guideway_resources::validation::{Cause, CauseReason};
+use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_state::command::Part;
+use guideway_state::history::{Action, ObjectChange, is_generated, is_recorded, originals};
+use guideway_state::{Command, State};
 use uuid::Uuid;
 
 use crate::http::status::Status;

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use guideway_model::diagnosis::{Cause, Finding, advice, explain};
-use guideway_model::{ObjectKey, State, serving};
+use guideway_plan::diagnosis::{Cause, Finding, advice, explain};
+use guideway_resources::ObjectKey;
+use guideway_state::{State, serving};
 
 use crate::ports::RouteObservation;
 use crate::resources::types::rollout::RolloutObject;

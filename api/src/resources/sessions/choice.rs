@@ -2,10 +2,10 @@
 
 use std::net::SocketAddr;
 
-use guideway_model::State;
-use guideway_model::node::SocketKey;
-use guideway_model::plan::{EndpointPhase, Entry, Listener, ListenerService, Plan, Pool, Route, Why};
-use guideway_model::session::{SessionDetail, SessionRow, TablePosition};
+use guideway_plan::node::SocketKey;
+use guideway_plan::plan::{EndpointPhase, Entry, Listener, ListenerService, Plan, Pool, Route, Why};
+use guideway_plan::session::{SessionDetail, SessionRow, TablePosition};
+use guideway_state::State;
 
 use crate::resources::pins::pin_name;
 use crate::resources::types::session::EndpointChoice;
@@ -37,7 +37,7 @@ pub(super) fn add_details(
         Why::Pin | Why::Affinity => {
             let name = found.and_then(|(mut socket, pool)| {
                 // On a port range, the key of a flow has the port that its client has dialed.
-                if pool.key_kind(socket.protocol) == guideway_model::plan::KeyKind::Flow {
+                if pool.key_kind(socket.protocol) == guideway_plan::plan::KeyKind::Flow {
                     socket.port = detail.local.map_or(socket.port, |local| local.port());
                 }
                 let flow = pool.flow_key(socket, detail.row.client);

@@ -1,11 +1,12 @@
 //! A session as JSON.
 
-use guideway_model::meta::Timestamp;
-use guideway_model::node::Protocol;
-use guideway_model::plan::Why;
-use guideway_model::resource::ForwardingMode;
-use guideway_model::session::{SessionDetail, SessionId, SessionRow};
-use guideway_model::{Plan, State};
+use guideway_plan::Plan;
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::Why;
+use guideway_plan::session::{SessionDetail, SessionId, SessionRow};
+use guideway_resources::meta::Timestamp;
+use guideway_resources::resource::ForwardingMode;
+use guideway_state::State;
 use serde_json::Value;
 
 use super::{choice, survival};

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use guideway_model::node::Protocol;
-use guideway_model::{NodeId, State};
+use guideway_plan::NodeId;
+use guideway_plan::node::Protocol;
+use guideway_state::State;
 use serde_json::Value;
 
 use super::query::SessionSelection;

@@ -1,10 +1,11 @@
 //! Parses a session request's selectors, query parameters and pagination.
 
-use guideway_model::session::{
+use guideway_plan::NodeId;
+use guideway_plan::session::{
     NamedSession, Sampling, SessionDetail, SessionFilter, SessionId, SessionPage, SessionQuery, SessionQueryError,
     SessionSort, WatchCursors,
 };
-use guideway_model::{NodeId, State};
+use guideway_state::State;
 
 use super::{encode, token};
 use crate::catalog::selector::{FieldTerm, split_unescaped, terms};

@@ -1,9 +1,9 @@
 //! Whether a session would survive the loss of its node.
 
-use guideway_model::State;
-use guideway_model::node::Protocol;
-use guideway_model::resource::ForwardingMode;
-use guideway_model::session::{Handover, SessionId, SessionRow};
+use guideway_plan::node::Protocol;
+use guideway_plan::session::{Handover, SessionId, SessionRow};
+use guideway_resources::resource::ForwardingMode;
+use guideway_state::State;
 
 use crate::resources::types::session::{SessionSurvival, SurvivalReason};
 

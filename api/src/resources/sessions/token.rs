@@ -3,7 +3,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use guideway_model::session::{Position, SessionQuery, WatchCursors};
+use guideway_plan::session::{Position, SessionQuery, WatchCursors};
 
 use crate::http::status::Status;
 

@@ -14,8 +14,9 @@ use axum::body::Body;
 use axum::http::Response;
 use bytes::Bytes;
 use futures_util::stream;
-use guideway_model::session::{SessionEvent, SessionEvents, SessionId, WatchCursor, WatchCursors};
-use guideway_model::{NodeId, State};
+use guideway_plan::NodeId;
+use guideway_plan::session::{SessionEvent, SessionEvents, SessionId, WatchCursor, WatchCursors};
+use guideway_state::State;
 use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
 

@@ -1,6 +1,6 @@
 //! Wire types of `Certificate`.
 
-use guideway_model::meta::Timestamp;
+use guideway_resources::meta::Timestamp;
 use schemars::JsonSchema;
 use serde::Serialize;
 

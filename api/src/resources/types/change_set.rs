@@ -1,6 +1,6 @@
 //! Wire types of `ChangeSet`.
 
-use guideway_model::meta::Timestamp;
+use guideway_resources::meta::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

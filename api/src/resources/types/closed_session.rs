@@ -1,7 +1,7 @@
 //! Wire types of `ClosedSession`.
 
-use guideway_model::meta::Timestamp;
-use guideway_model::traffic::Outcome;
+use guideway_plan::traffic::Outcome;
+use guideway_resources::meta::Timestamp;
 use schemars::JsonSchema;
 use serde::Serialize;
 

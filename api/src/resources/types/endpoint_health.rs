@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use guideway_model::health::EjectionCause;
-use guideway_model::meta::Timestamp;
+use guideway_plan::health::EjectionCause;
+use guideway_resources::meta::Timestamp;
 use schemars::JsonSchema;
 use serde::Serialize;
 

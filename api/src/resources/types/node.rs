@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use guideway_model::meta::Timestamp;
-use guideway_model::node::Role;
-use guideway_model::resource::DrainPhase;
+use guideway_plan::node::Role;
+use guideway_resources::meta::Timestamp;
+use guideway_resources::resource::DrainPhase;
 use schemars::JsonSchema;
 use serde::Serialize;
 

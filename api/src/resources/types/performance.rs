@@ -1,6 +1,6 @@
 //! The wire type of a session's response time, round-trip times and retransmissions.
 
-use guideway_model::session::Performance;
+use guideway_plan::session::Performance;
 use schemars::JsonSchema;
 use serde::Serialize;
 

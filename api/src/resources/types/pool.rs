@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use guideway_model::plan::EndpointPhase;
-use guideway_model::resource::ForwardingMode;
+use guideway_plan::plan::EndpointPhase;
+use guideway_resources::resource::ForwardingMode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
 //! Wire types of `Problem`.
 
-use guideway_model::meta::Timestamp;
-use guideway_model::problems::Severity;
+use guideway_resources::meta::Timestamp;
+use guideway_state::problems::Severity;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -1,7 +1,7 @@
 //! Wire types of `Revision`, `Rollback` and `Confirmation`.
 
-use guideway_model::history::Action;
-use guideway_model::meta::Timestamp;
+use guideway_resources::meta::Timestamp;
+use guideway_state::history::Action;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

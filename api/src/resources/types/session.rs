@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::net::SocketAddr;
 
-use guideway_model::resource::ForwardingMode;
-use guideway_model::session::{SessionState, TcpStats};
+use guideway_plan::session::{SessionState, TcpStats};
+use guideway_resources::resource::ForwardingMode;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -1,6 +1,6 @@
 //! Wire types of `Switchover`.
 
-use guideway_model::resource::WriterStatus;
+use guideway_resources::resource::WriterStatus;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -1,7 +1,8 @@
 //! Wire types of `TrafficStats`.
 
-use guideway_model::meta::Timestamp;
-use guideway_model::traffic::{Availability, Latencies, Stats};
+use guideway_plan::traffic::{Latencies, Stats};
+use guideway_resources::meta::Timestamp;
+use guideway_state::inventory::Availability;
 use schemars::JsonSchema;
 use serde::Serialize;
 

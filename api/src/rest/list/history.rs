@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use guideway_model::object::ObjectKey;
-use guideway_model::state::ChangesExpired;
-use guideway_model::{Kind, Object, State};
+use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_state::State;
+use guideway_state::state::ChangesExpired;
 
 /// Objects of `kind`, in one namespace or in all, after `after`, as they were at `version`, in the order of lists.
 pub(crate) fn objects_at<'a>(

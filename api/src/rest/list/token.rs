@@ -1,7 +1,6 @@
 //! The `continue` token: the previous page's version and last key. It is self-contained, so it is valid on any node.
 
-use guideway_model::Kind;
-use guideway_model::object::ObjectKey;
+use guideway_resources::{Kind, ObjectKey};
 
 use crate::http::status::Status;
 

@@ -1,7 +1,7 @@
 //! How strategic merge treats the fields of core, discovery and rbac kinds: Kubernetes' `patchStrategy` and
 //! `patchMergeKey`. kubectl makes its patches from the same table, compiled in.
 
-use guideway_model::Kind;
+use guideway_resources::Kind;
 
 use crate::catalog::{Resource, Source};
 

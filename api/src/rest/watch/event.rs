@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use guideway_model::Object;
-use guideway_model::state::{Change, ChangeKind, ChangesExpired};
+use guideway_resources::Object;
+use guideway_state::state::{Change, ChangeKind, ChangesExpired};
 use serde_json::{Value, json};
 
 use crate::catalog::api_version;
@@ -139,7 +139,7 @@ fn line(event: &str, object: &Value, lines: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
-    use guideway_model::Kind;
+    use guideway_resources::Kind;
 
     use super::*;
     use crate::catalog::Resource;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use guideway_duties::leader::{Term, expiry};
 use guideway_duties::pins::Answer;
-use guideway_model::meta::UnixMillis;
-use guideway_model::{Command, Outcome, Proposal};
+use guideway_resources::meta::UnixMillis;
+use guideway_state::{Command, Outcome, Proposal};
 
 use super::{Cluster, Member};
 use crate::action::NODES;

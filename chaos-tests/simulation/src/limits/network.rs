@@ -9,7 +9,7 @@ use guideway_dataplane::core::cluster_limits::{
 };
 use guideway_dataplane::core::time::Micros;
 use guideway_maglev::{Seed, hash};
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 
 use super::{Control, LIMIT, Violation};
 

@@ -4,7 +4,8 @@
 //! Source: docs/concepts/sessions.md.
 
 use guideway_maglev::TableSize;
-use guideway_model::plan::{EndpointPhase, KeyKind, compile_with};
+use guideway_plan::plan::{EndpointPhase, KeyKind};
+use guideway_state::plan::compile_with;
 
 use super::flows::Flows;
 use super::{Violation, fail_if};

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use guideway_model::State;
-use guideway_model::pin::Holder;
+use guideway_plan::pin::Holder;
+use guideway_state::State;
 
 use super::{Violation, fail_if};
 use crate::action::CLIENTS;

@@ -15,8 +15,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use guideway_model::Incarnation;
-use guideway_model::resource::DrainPhase;
+use guideway_plan::Incarnation;
+use guideway_resources::resource::DrainPhase;
 
 use super::{Violation, fail_if};
 use crate::action::ENDPOINTS;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use guideway_model::State;
+use guideway_state::State;
 
 use super::{Violation, fail_if};
 use crate::action::ENDPOINTS;

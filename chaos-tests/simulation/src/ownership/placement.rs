@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use guideway_duties::leader::placement::{Address, Member, Observation, Placement, Placer, Policy};
-use guideway_model::Incarnation;
-use guideway_model::floating::MoveReason;
-use guideway_model::meta::UnixMillis;
+use guideway_plan::Incarnation;
+use guideway_plan::floating::MoveReason;
+use guideway_resources::meta::UnixMillis;
 
 use super::segment::{Network, assignments, id};
 use super::{Fault, draw};

@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use guideway_model::resource::Announce;
+use guideway_resources::resource::Announce;
 use guideway_vip::core::{HookCall, HookTiming};
 
 use super::segment::{Network, Process, assignments, id};

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use guideway_model::floating::{Assignment, MoveReason};
-use guideway_model::resource::Announce;
-use guideway_model::{Incarnation, NodeId};
+use guideway_plan::floating::{Assignment, MoveReason};
+use guideway_plan::{Incarnation, NodeId};
+use guideway_resources::resource::Announce;
 use guideway_vip::core::{Heartbeat, LEASE, Mac, Membership, RENEWAL, Segment};
 
 use super::{Control, Fault};

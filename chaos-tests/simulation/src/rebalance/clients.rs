@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use guideway_duties::rebalance::{Closes, NodeCount, idlest};
-use guideway_model::NodeId;
-use guideway_model::plan::KeyKind;
+use guideway_plan::NodeId;
+use guideway_plan::plan::KeyKind;
 
 use super::cluster::Cluster;
 use super::{Control, Draws, Obstacle, Violation};

@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
-use guideway_model::diagnosis::{Cause, Finding, Subject};
-use guideway_model::meta::UnixMillis;
-use guideway_model::plan::{ListenerName, Pool, compile};
-use guideway_model::resource::Rebalance;
-use guideway_model::{Command, Incarnation, Kind, NodeId, Object, ObjectKey, Outcome, Plan, Proposal, State};
+use guideway_plan::diagnosis::{Cause, Finding, Subject};
+use guideway_plan::plan::{ListenerName, Pool};
+use guideway_plan::{Incarnation, NodeId, Plan};
+use guideway_resources::meta::UnixMillis;
+use guideway_resources::resource::Rebalance;
+use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_state::plan::compile;
+use guideway_state::{Command, Outcome, Proposal, State};
 use serde_json::json;
 
 use super::{Control, Obstacle};

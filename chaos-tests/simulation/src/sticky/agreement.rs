@@ -6,8 +6,9 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use guideway_model::health::LocalHealth;
-use guideway_model::{Command, Kind, ObjectKey};
+use guideway_plan::health::LocalHealth;
+use guideway_resources::{Kind, ObjectKey};
+use guideway_state::Command;
 use serde_json::json;
 
 use super::process::Process;

@@ -9,10 +9,12 @@ use guideway_dataplane::core::desired_pins::Needs;
 use guideway_dataplane::core::time::Micros;
 use guideway_duties::pins::{Answer, Reconciler, View};
 use guideway_maglev::TableSize;
-use guideway_model::pin::{Holder, Pins};
-use guideway_model::plan::{Choice, Pool, Why, compile_with};
-use guideway_model::state::Applied;
-use guideway_model::{Command, Plan};
+use guideway_plan::Plan;
+use guideway_plan::pin::{Holder, Pins};
+use guideway_plan::plan::{Choice, Pool, Why};
+use guideway_state::Command;
+use guideway_state::plan::compile_with;
+use guideway_state::state::Applied;
 
 use super::LISTENER;
 use crate::hooks::Hooks;

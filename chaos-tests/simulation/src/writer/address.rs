@@ -7,9 +7,9 @@ use std::time::Duration;
 use guideway_duties::eligibility::{
     AddressFacts, Eligibility, Facts, Fault, Findings, Peer, QUERY_INTERVAL, Query, Verdict, passes_writer_check,
 };
-use guideway_model::floating::Assignment;
-use guideway_model::resource::Announce;
-use guideway_model::{Incarnation, NodeId};
+use guideway_plan::floating::Assignment;
+use guideway_plan::{Incarnation, NodeId};
+use guideway_resources::resource::Announce;
 use guideway_vip::core::{LEASE, Mac, Membership, Segment};
 
 use super::Mechanism;

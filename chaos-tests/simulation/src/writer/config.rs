@@ -1,8 +1,9 @@
 //! The objects of a database, and the edits that operators make to them. Any two of its Backends share a server.
 
-use guideway_model::command::SwitchoverStep;
-use guideway_model::meta::Uid;
-use guideway_model::{Command, Kind, ObjectKey};
+use guideway_resources::meta::Uid;
+use guideway_resources::{Kind, ObjectKey};
+use guideway_state::Command;
+use guideway_state::command::SwitchoverStep;
 use serde_json::{Value, json};
 
 use super::SERVERS;

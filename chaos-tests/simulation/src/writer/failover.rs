@@ -4,8 +4,8 @@
 
 use std::net::SocketAddr;
 
-use guideway_model::Command;
-use guideway_model::command::SwitchoverStep;
+use guideway_state::Command;
+use guideway_state::command::SwitchoverStep;
 
 use super::config::REPLICA;
 use super::health::{Server, server_at};

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use guideway_health::core::schedule::{Found, Schedule, Turn};
-use guideway_model::health::{CheckTarget, LocalHealth, Probe};
-use guideway_model::{Incarnation, NodeId, State};
+use guideway_plan::health::{CheckTarget, LocalHealth, Probe};
+use guideway_plan::{Incarnation, NodeId};
+use guideway_state::State;
 
 use super::SERVERS;
 use super::config::{PRIMARY, REPLICA};

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_health::core::random::Random;
-use guideway_model::command::Proposal;
-use guideway_model::meta::{Uid, UnixMillis};
-use guideway_model::node::NodeInfo;
-use guideway_model::state::Applied;
-use guideway_model::{Command, NodeId, State};
+use guideway_plan::NodeId;
+use guideway_plan::node::NodeInfo;
+use guideway_resources::meta::{Uid, UnixMillis};
+use guideway_state::state::Applied;
+use guideway_state::{Command, Proposal, State};
 
 use crate::action::NODES;
 use crate::manifests;

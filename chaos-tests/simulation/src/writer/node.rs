@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 
 use guideway_duties::eligibility::Condition;
 use guideway_duties::leases::Leases;
-use guideway_model::lease::{self, Access, WriterLease, WriterLeases};
-use guideway_model::node::Incarnation;
-use guideway_model::pin::PoolNumber;
-use guideway_model::state::Applied;
-use guideway_model::{Command, NodeId, State};
+use guideway_plan::NodeId;
+use guideway_plan::lease::{self, Access, WriterLease, WriterLeases};
+use guideway_plan::node::Incarnation;
+use guideway_plan::pin::PoolNumber;
+use guideway_state::state::Applied;
+use guideway_state::{Command, State};
 
 use super::address::Floating;
 use super::health::{Prober, Server};

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use guideway_identity::{Authority, AuthorityError, Digest, SealingKeyId, SealingKeys};
-use guideway_model::cluster_keys::{ClusterKeys, KeyIds};
-use guideway_model::digest;
+use guideway_plan::digest;
+use guideway_state::cluster_keys::{ClusterKeys, KeyIds};
 use rustls_pki_types::UnixTime;
 use serde::{Deserialize, Serialize};
 

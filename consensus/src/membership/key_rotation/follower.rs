@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use guideway_model::NodeId;
-use guideway_model::cluster_keys::{ClusterKeys, RotationPhase};
+use guideway_plan::NodeId;
+use guideway_state::cluster_keys::{ClusterKeys, RotationPhase};
 
 use super::ClusterKeyRotator;
 use crate::identity::credentials::CredentialsError;

@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use guideway_identity::SealingKeyId;
-use guideway_model::cluster_keys::{ClusterKeys, RotationPhase};
-use guideway_model::command::{Command, Part};
-use guideway_model::resource::Secret;
-use guideway_model::{Kind, Object, State, sealing};
+use guideway_resources::resource::Secret;
+use guideway_resources::{Kind, Object, sealing};
+use guideway_state::cluster_keys::{ClusterKeys, RotationPhase};
+use guideway_state::command::Part;
+use guideway_state::{Command, State};
 
 use super::ClusterKeyRotator;
 use crate::raft::status;

@@ -151,10 +151,7 @@ impl DatagramCounters {
             count(handle, cell);
         }
         count(&handles.handed_over, &self.handed_over);
-        for (reason, (handle, cell)) in DropReason::ALL
-            .iter()
-            .zip(handles.dropped.iter().zip(&self.dropped))
-        {
+        for (reason, (handle, cell)) in DropReason::ALL.iter().zip(handles.dropped.iter().zip(&self.dropped)) {
             if cell.get() != 0 {
                 let handle = handle.get_or_init(|| {
                     metrics::counter!(

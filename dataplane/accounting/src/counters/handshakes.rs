@@ -109,7 +109,6 @@ impl Outcome {
             Outcome::Timeout => "timeout",
         }
     }
-
 }
 
 #[cfg(test)]

@@ -63,7 +63,6 @@ impl AgentState {
             ..opinion
         })
     }
-
 }
 
 /// Parses `75%` or `weight:75%`. A fraction is dropped.

@@ -26,7 +26,6 @@ pub enum LocalStatus {
     Down,
 }
 
-
 /// The state machine for one endpoint and health check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Machine {
@@ -46,7 +45,6 @@ impl Machine {
     pub fn status(&self) -> LocalStatus {
         self.standing
     }
-
 
     /// Records a probe result. Returns whether the status changed.
     pub fn on(&mut self, passed: bool, check: &Check) -> bool {

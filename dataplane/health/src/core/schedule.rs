@@ -274,7 +274,6 @@ impl Schedule {
         Some(opinion.bounded())
     }
 
-
     /// The endpoint's last completed probe.
     pub fn last(&self, watched: &CheckTarget) -> Option<&Finding> {
         self.targets.get(watched)?.last.as_ref()
@@ -299,5 +298,4 @@ impl Schedule {
     pub fn stats(&self) -> [usize; 2] {
         [self.targets.len(), self.slots.in_flight()]
     }
-
 }

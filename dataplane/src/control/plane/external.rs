@@ -176,5 +176,4 @@ impl ExternalReporter {
         let entries = (0..).take(pool.entries.len()).filter(|entry| is_avoided(*entry));
         entries.filter_map(|entry| pool.address(entry)).collect()
     }
-
 }

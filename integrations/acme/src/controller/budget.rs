@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use guideway_model::fair;
+use guideway_plan::fair;
 
 /// Let's Encrypt allows an account this many new orders in [`WINDOW`]; ACME has no way to ask a CA for its limits.
 const MAX_ORDERS: usize = 300;

@@ -7,8 +7,10 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use guideway_model::resource::{AcmeChallenge, AcmeIssuer};
-use guideway_model::{Object, ObjectKey, State, fair};
+use guideway_plan::fair;
+use guideway_resources::resource::{AcmeChallenge, AcmeIssuer};
+use guideway_resources::{Object, ObjectKey};
+use guideway_state::State;
 use tokio::task::JoinHandle;
 
 use crate::error::AttemptError;
@@ -136,7 +138,7 @@ impl Jobs {
 
 #[cfg(test)]
 mod tests {
-    use guideway_model::Kind;
+    use guideway_resources::Kind;
 
     use super::*;
 

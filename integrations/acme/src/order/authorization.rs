@@ -1,6 +1,6 @@
 //! The authorizations of an order: their challenges, and why one has failed.
 
-use guideway_model::resource::{AcmeChallenge, AcmeChallengeType, AcmeSolver};
+use guideway_resources::resource::{AcmeChallenge, AcmeChallengeType, AcmeSolver};
 use instant_acme::{AuthorizationStatus, ChallengeStatus, ChallengeType, Order};
 
 use crate::error::{AttemptError, detail};

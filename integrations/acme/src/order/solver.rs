@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use guideway_model::resource::{AcmeChallenge, AcmeChallengeType, AcmeIssuer};
+use guideway_resources::resource::{AcmeChallenge, AcmeChallengeType, AcmeIssuer};
 use tokio::time::sleep;
 
 use crate::Readiness;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;
 
-use guideway_model::floating::MoveReason;
+use guideway_plan::floating::MoveReason;
 use serde::{Deserialize, Serialize};
 
 /// Variant names are part of the wire format. A node that cannot decode an offer takes it for an empty one.

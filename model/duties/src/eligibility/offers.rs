@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 
 use super::{Condition, Facts, Fault};
 

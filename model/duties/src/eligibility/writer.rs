@@ -1,7 +1,10 @@
 //! Whether a node reaches a single writer, by its own votes. Pings miss a blocked port, and a writer that has never answered them.
 
-use guideway_model::health::{CheckTarget, LocalHealth, Probe, Verdict};
-use guideway_model::{NodeId, ObjectKey, State};
+use guideway_plan::NodeId;
+use guideway_plan::health::{CheckTarget, LocalHealth, Probe};
+use guideway_resources::ObjectKey;
+use guideway_state::State;
+use guideway_state::state::Verdict;
 
 /// Whether a route's writer passes its health check on a node. Between epochs, whether any endpoint answers that node. `None` for a route
 /// without a single writer or without an active check.

@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use guideway_model::meta::UnixMillis;
-use guideway_model::{Incarnation, NodeId};
+use guideway_plan::{Incarnation, NodeId};
+use guideway_resources::meta::UnixMillis;
 
 use self::layout::Layout;
 use self::stability::History;

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use guideway_model::NodeId;
-use guideway_model::node::Incarnation;
+use guideway_plan::NodeId;
+use guideway_plan::node::Incarnation;
 
 /// A node that makes no progress for this long is skipped.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);

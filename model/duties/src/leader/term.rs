@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use guideway_model::meta::UnixMillis;
-use guideway_model::{Command, State};
+use guideway_resources::meta::UnixMillis;
+use guideway_state::{Command, State};
 
 use super::progress::{Position, Progress};
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::Bound;
 
-use guideway_model::fair;
-use guideway_model::pin::{PinBatch, PinChange, PinKey, Pins, PoolNumber, Replacement};
+use guideway_plan::fair;
+use guideway_plan::pin::{PinBatch, PinChange, PinKey, Pins, PoolNumber, Replacement};
 
 /// Pins that a namespace gets on each node even if the table is full, by evicting the oldest.
 const GUARANTEED_PINS: usize = 16_384;

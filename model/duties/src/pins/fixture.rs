@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
-use guideway_model::flow::FlowKey;
-use guideway_model::node::Protocol;
-use guideway_model::pin::{PinKey, PoolNumber};
+use guideway_plan::flow::FlowKey;
+use guideway_plan::node::Protocol;
+use guideway_plan::pin::{PinKey, PoolNumber};
 
 /// Keys in the order of their numbers.
 pub(super) fn key(number: u32) -> PinKey {

@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use guideway_model::pin::PinKey;
+use guideway_plan::pin::PinKey;
 
 use super::difference::Difference;
 

@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use guideway_model::pin::{Holder, PinBatch, PinKey, Pins, Replacement};
-use guideway_model::state::Applied;
-use guideway_model::{Command, Kind, State};
+use guideway_plan::pin::{Holder, PinBatch, PinKey, Pins, Replacement};
+use guideway_resources::Kind;
+use guideway_state::state::Applied;
+use guideway_state::{Command, State};
 
 use super::difference::{Difference, free_slots};
 use super::preparation::{Ended, Preparation};
@@ -330,7 +331,6 @@ impl Reconciler {
     pub fn stats(&self) -> (usize, usize) {
         (self.difference.needed(), self.difference.held())
     }
-
 
     /// Takes the last batch's pin latencies, measured from the request to the local apply.
     pub fn take_waited(&mut self) -> Vec<Duration> {

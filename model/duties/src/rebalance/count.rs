@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use guideway_model::NodeId;
-use guideway_model::session::SessionRow;
+use guideway_plan::NodeId;
+use guideway_plan::session::SessionRow;
 use serde::{Deserialize, Serialize};
 
 use super::distribution::apportion;

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use guideway_model::NodeId;
-use guideway_model::resource::RebalanceStatus;
+use guideway_plan::NodeId;
+use guideway_resources::resource::RebalanceStatus;
 
 use super::count::NodeCount;
 use super::verdict::Verdict;

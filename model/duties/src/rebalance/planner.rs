@@ -14,11 +14,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use guideway_model::meta::UnixMillis;
-use guideway_model::plan::{AffinityKind, Algorithm};
-use guideway_model::resource::{Rebalance, RebalanceEndpoint, RebalanceStatus};
-use guideway_model::state::{Happening, RebalancedPool};
-use guideway_model::{Command, NodeId, State};
+use guideway_plan::NodeId;
+use guideway_plan::plan::{AffinityKind, Algorithm};
+use guideway_resources::meta::UnixMillis;
+use guideway_resources::resource::{Rebalance, RebalanceEndpoint, RebalanceStatus};
+use guideway_state::state::{Happening, RebalancedPool};
+use guideway_state::{Command, State};
 
 use super::count::{Closes, NodeCount, locate_idlest};
 use super::distribution::{Share, apportion, distribute};

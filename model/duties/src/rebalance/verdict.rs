@@ -1,6 +1,6 @@
 //! The outcome of a round, and how the status words it.
 
-use guideway_model::resource::{Rebalance, RebalancePhase, RebalanceStatus};
+use guideway_resources::resource::{Rebalance, RebalancePhase, RebalanceStatus};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {

@@ -39,5 +39,4 @@ impl EjectionCause {
             EjectionCause::OftenFailing => "OftenFailing",
         }
     }
-
 }

@@ -204,6 +204,7 @@ impl Pins {
         self.holders.keys().copied()
     }
 
+    /// The number of the last batch that was applied for each node.
     pub fn sequences(&self) -> impl Iterator<Item = (NodeId, u64)> + '_ {
         self.sequences.iter().map(|(node, sequence)| (*node, *sequence))
     }

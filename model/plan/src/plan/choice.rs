@@ -251,7 +251,6 @@ impl Pool {
         }
     }
 
-
     /// A flow that fails over follows its pin to a draining endpoint, and a new session does only if the drain keeps
     /// affinity. Once the drain closes sessions, flows stop following too, or a closed flow would reopen with its next
     /// datagram.

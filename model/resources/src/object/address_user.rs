@@ -5,6 +5,7 @@ use crate::kind::Kind;
 use crate::resource::{AddressUser, AddressUserKind};
 
 impl AddressUser {
+    /// The object as the user of an address, which `is_source` for NAT.
     pub fn of(key: &ObjectKey, is_source: bool) -> AddressUser {
         AddressUser {
             kind: match key.kind {

@@ -31,7 +31,6 @@ impl Exclusion {
         }
     }
 
-
     /// Whether the endpoints have agents.
     pub fn has_agent(&self) -> bool {
         self.check.options.agent.is_some()

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use guideway_client::{self as client, Client, RequestError};
-use guideway_model::Kind;
+use guideway_resources::Kind;
 use serde_json::Value;
 
 use crate::configuration::{self, Class, Entry, Scope};

@@ -11,10 +11,11 @@ use guideway_config::{Config, FieldErrors};
 use guideway_consensus::{
     self as consensus, Backup, BackupError, CredentialsError, Keyring, RestoreError, Restoring, StartError, Stopped,
 };
-use guideway_model::history::is_recorded;
-use guideway_model::meta::ObjectMeta;
-use guideway_model::sealing::{self, SealingError};
-use guideway_model::{Kind, Object, State};
+use guideway_resources::meta::ObjectMeta;
+use guideway_resources::sealing::{self, SealingError};
+use guideway_resources::{Kind, Object};
+use guideway_state::State;
+use guideway_state::history::is_recorded;
 
 use super::described;
 

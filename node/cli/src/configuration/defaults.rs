@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use guideway_model::Kind;
+use guideway_resources::Kind;
 use serde_json::Value;
 
 use super::decode;

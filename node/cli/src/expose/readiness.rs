@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use guideway_client::addresses::GROUP;
 use guideway_client::list::matching;
 use guideway_client::{Client, RequestError};
-use guideway_model::resource::WriterStatus;
+use guideway_resources::resource::WriterStatus;
 use serde_json::Value;
 
 use super::{ExposeArgs, Written};

@@ -109,7 +109,7 @@ pub(super) async fn send(client: &Client, args: &ExposeArgs, dry_run: bool) -> R
 /// Does the API's work for a node of version 0.4.0 or older.
 async fn send_to_older_node(client: &Client, args: &ExposeArgs, dry_run: bool) -> Result<Written, ExposeError> {
     let mut stored = Vec::new();
-    for info in KINDS.map(guideway_model::Kind::info) {
+    for info in KINDS.map(guideway_resources::Kind::info) {
         let path = format!(
             "/apis/{}/namespaces/{}/{}",
             info.api_version(),

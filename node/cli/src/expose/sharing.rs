@@ -1,7 +1,7 @@
 //! Finds an address for a service when its pool has no free one, in a cluster below level 10. From that level on the allocator does it.
 
 use guideway_client::{Client, addresses};
-use guideway_model::resource::{AddressUserKind, IpAddressPool};
+use guideway_resources::resource::{AddressUserKind, IpAddressPool};
 
 use super::{ExposeArgs, ExposeError, Written, request};
 use crate::wait;

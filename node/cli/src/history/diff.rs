@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use guideway_client::{self as client, Client, RequestError};
-use guideway_model::Kind;
-use guideway_model::history::comparable_manifests;
+use guideway_resources::Kind;
+use guideway_state::history::comparable_manifests;
 use guideway_system::text::percent;
 use hyper::StatusCode;
 use serde_json::Value;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use guideway_client::addresses::GROUP;
 use guideway_client::{Client, RequestError};
-use guideway_model::resource::KubernetesSource;
+use guideway_resources::resource::KubernetesSource;
 use guideway_system::text::percent::encoded;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};

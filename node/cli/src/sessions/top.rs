@@ -160,7 +160,7 @@ fn page(busy: &[Busy]) -> String {
 
 /// A number of seconds, or a duration.
 fn seconds(text: &str) -> Result<u32, &'static str> {
-    let duration = guideway_model::duration::parse(text).filter(|duration| duration.subsec_nanos() == 0);
+    let duration = guideway_resources::duration::parse(text).filter(|duration| duration.subsec_nanos() == 0);
     let seconds = text.parse().ok().or_else(|| u32::try_from(duration?.as_secs()).ok());
     (seconds.filter(|seconds| (1..=3600).contains(seconds)))
         .ok_or("must be whole seconds from 1s to 1h, such as 5 or 5s")

@@ -1,7 +1,7 @@
 //! The writers of Backends with `singleWriter`, for `guideway status`.
 
 use guideway_client::nodes::items;
-use guideway_model::resource::WriterStatus;
+use guideway_resources::resource::WriterStatus;
 use guideway_system::text::columns;
 use serde::Serialize;
 use serde_json::Value;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use guideway_model::meta::Timestamp;
+use guideway_resources::meta::Timestamp;
 use guideway_system::private_file::write_private_bytes;
 use guideway_system::text::terminal;
 

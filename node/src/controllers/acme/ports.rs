@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use guideway_model::node::{BindAddress, Protocol};
-use guideway_model::plan::{Listener, ListenerService, Unmatched};
-use guideway_model::resource::ForwardingMode;
-use guideway_model::{Plan, State};
+use guideway_plan::Plan;
+use guideway_plan::node::{BindAddress, Protocol};
+use guideway_plan::plan::{Listener, ListenerService, Unmatched};
+use guideway_resources::resource::ForwardingMode;
+use guideway_state::State;
 use socket2::{Domain, Socket, Type};
 use tokio::net::TcpListener;
 

@@ -9,7 +9,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use guideway_consensus::{Backup, BackupError};
-use guideway_model::meta::{Timestamp, UnixMillis};
+use guideway_resources::meta::{Timestamp, UnixMillis};
 use rustix::fs::statvfs;
 
 const SUFFIX: &str = ".backup";

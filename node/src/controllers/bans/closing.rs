@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_dataplane::{CloseReason, DataPlane};
-use guideway_model::ban::BanTable;
-use guideway_model::session::{SessionRow, SessionState};
+use guideway_plan::ban::BanTable;
+use guideway_plan::session::{SessionRow, SessionState};
 use tokio::sync::watch;
 use tokio::time::sleep;
 

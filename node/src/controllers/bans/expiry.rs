@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use guideway_consensus::Consensus;
-use guideway_model::node::Role;
-use guideway_model::resource::Ban;
-use guideway_model::{Command, Kind, ObjectKey};
+use guideway_plan::node::Role;
+use guideway_resources::resource::Ban;
+use guideway_resources::{Kind, ObjectKey};
+use guideway_state::Command;
 use tokio::time::{sleep, timeout};
 
 const INTERVAL: Duration = Duration::from_secs(1);

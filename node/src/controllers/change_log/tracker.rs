@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use guideway_model::object::spec_equal;
-use guideway_model::state::{Change, ChangeKind};
-use guideway_model::{Kind, ObjectKey, State};
+use guideway_resources::object::spec_equal;
+use guideway_resources::{Kind, ObjectKey};
+use guideway_state::State;
+use guideway_state::state::{Change, ChangeKind};
 
 /// Maximum lines of each category for one comparison; the rest are counted in one more line.
 const MAX_LINES: usize = 50;
@@ -170,8 +171,9 @@ fn bounded(mut lines: Vec<String>, what: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use guideway_model::health::LocalHealth;
-    use guideway_model::{Command, Incarnation, NodeId};
+    use guideway_plan::health::LocalHealth;
+    use guideway_plan::{Incarnation, NodeId};
+    use guideway_state::Command;
     use serde_json::json;
 
     use super::*;

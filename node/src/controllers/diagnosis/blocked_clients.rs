@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use guideway_model::Plan;
-use guideway_model::diagnosis::{Cause, Finding, Subject};
-use guideway_model::node::Protocol;
+use guideway_plan::Plan;
+use guideway_plan::diagnosis::{Cause, Finding, Subject};
+use guideway_plan::node::Protocol;
 
 use super::finding;
 use crate::controllers::port_probes::firewall_rule;

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use guideway_model::diagnosis::{Basis, Cause, Counts, Finding, Subject};
+use guideway_plan::diagnosis::{Basis, Cause, Counts, Finding, Subject};
 
 /// The sliding window spans between one and two times this length.
 const WINDOW_SECONDS: u64 = 10;

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use guideway_model::Plan;
-use guideway_model::diagnosis::{Finding, Subject};
-use guideway_model::health::Ejection;
-use guideway_model::plan::PoolId;
+use guideway_plan::Plan;
+use guideway_plan::diagnosis::{Finding, Subject};
+use guideway_plan::health::Ejection;
+use guideway_plan::plan::PoolId;
 
 pub(super) fn findings(plan: &Plan, ejections: &[Ejection]) -> Vec<(Subject, Finding)> {
     let mut by_pool: BTreeMap<&PoolId, Vec<SocketAddr>> = BTreeMap::new();

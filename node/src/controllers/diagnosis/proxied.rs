@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use guideway_model::diagnosis::{Cause, Finding, Subject};
+use guideway_plan::diagnosis::{Cause, Finding, Subject};
 
 /// The samples for which a reported count stays.
 const HOLD: u8 = 5;

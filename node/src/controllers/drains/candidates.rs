@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use guideway_dataplane::IdleSession;
 use guideway_duties::rebalance::CloseOrder;
-use guideway_model::session::{LocalSessionId, SessionRow};
+use guideway_plan::session::{LocalSessionId, SessionRow};
 
 use super::work::Work;
 
@@ -55,7 +55,7 @@ impl Candidates {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use guideway_model::node::Protocol;
+    use guideway_plan::node::Protocol;
 
     use super::super::closing::Pace;
     use super::super::work::Selector;

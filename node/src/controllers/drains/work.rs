@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use guideway_model::meta::Uid;
-use guideway_model::resource::{AtDeadline, Drain, Drained, GatewayDuration};
-use guideway_model::session::SessionRow;
-use guideway_model::{NodeId, State};
+use guideway_plan::NodeId;
+use guideway_plan::session::SessionRow;
+use guideway_resources::meta::Uid;
+use guideway_resources::resource::{AtDeadline, Drain, Drained, GatewayDuration};
+use guideway_state::State;
 
 use super::closing::Pace;
 
@@ -102,8 +103,9 @@ pub(super) fn is_drained(state: &State, node: NodeId) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use guideway_model::meta::UnixMillis;
-    use guideway_model::{Command, Kind};
+    use guideway_resources::Kind;
+    use guideway_resources::meta::UnixMillis;
+    use guideway_state::Command;
     use serde_json::{Value, json};
 
     use super::*;

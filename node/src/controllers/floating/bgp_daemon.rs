@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use guideway_config::BgpDaemon;
-use guideway_model::resource::AddressRange;
+use guideway_resources::resource::AddressRange;
 use guideway_vip::bgp::{self, BirdLine};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Take};
 use tokio::net::UnixStream;

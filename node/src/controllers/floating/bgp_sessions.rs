@@ -10,9 +10,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use guideway_config::BgpDaemon;
-use guideway_model::floating::BgpState;
-use guideway_model::resource::Announce;
 use guideway_netlink::TcpSocket;
+use guideway_plan::floating::BgpState;
+use guideway_resources::resource::Announce;
 use guideway_vip::View;
 use tokio::sync::watch;
 

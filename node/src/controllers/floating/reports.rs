@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use guideway_consensus::Consensus;
-use guideway_model::floating::{AddressProblem, AddressReport};
-use guideway_model::{Command, Incarnation, NodeId, State};
+use guideway_plan::floating::{AddressProblem, AddressReport};
+use guideway_plan::{Incarnation, NodeId};
+use guideway_state::{Command, State};
 use guideway_vip::View;
 use tokio::sync::watch;
 

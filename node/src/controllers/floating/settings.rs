@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use guideway_config::{BgpDaemon, Hooks};
 use guideway_consensus::Consensus;
-use guideway_model::State;
-use guideway_model::floating::{Assignment, MoveReason};
-use guideway_model::node::{BindAddress, BindResult, Protocol};
-use guideway_model::plan::Listener;
-use guideway_model::state::Applied;
+use guideway_plan::floating::{Assignment, MoveReason};
+use guideway_plan::node::{BindAddress, BindResult, Protocol};
+use guideway_plan::plan::Listener;
+use guideway_state::State;
+use guideway_state::state::Applied;
 use guideway_vip::core::{HookTiming, Membership};
 use guideway_vip::{Announcer, HookSettings, Listening, Settings};
 use tokio::sync::watch;

@@ -13,9 +13,9 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use guideway_dataplane::{CloseReason, DataPlane};
-use guideway_model::NodeId;
-use guideway_model::floating::{MoveReason, ProblemKind};
-use guideway_model::session::LocalSessionId;
+use guideway_plan::NodeId;
+use guideway_plan::floating::{MoveReason, ProblemKind};
+use guideway_plan::session::LocalSessionId;
 use guideway_vip::View;
 use tokio::sync::watch;
 

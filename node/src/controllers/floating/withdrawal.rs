@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use guideway_model::diagnosis::Cause;
-use guideway_model::node::BindAddress;
-use guideway_model::plan::Route;
-use guideway_model::serving::{ENDPOINTS_DOWN, route_problems};
-use guideway_model::{Kind, ObjectKey, Plan, State};
+use guideway_plan::Plan;
+use guideway_plan::diagnosis::Cause;
+use guideway_plan::node::BindAddress;
+use guideway_plan::plan::Route;
+use guideway_resources::{Kind, ObjectKey};
+use guideway_state::State;
+use guideway_state::serving::{ENDPOINTS_DOWN, route_problems};
 
 /// The addresses of such pools on which no route has a healthy endpoint. The API's address stays.
 pub(super) fn addresses(state: &State, plan: Option<&Plan>) -> BTreeSet<IpAddr> {

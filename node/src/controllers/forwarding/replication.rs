@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use guideway_consensus::Consensus;
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 use tokio::task::spawn_blocking;
 
 use crate::data_path::forwarding::Forwarding;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_dataplane::{CloseReason, DataPlane};
-use guideway_model::State;
-use guideway_model::node::Protocol;
-use guideway_model::state::Applied;
+use guideway_plan::node::Protocol;
+use guideway_state::State;
+use guideway_state::state::Applied;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 

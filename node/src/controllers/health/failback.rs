@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use guideway_dataplane::{CloseReason, DataPlane};
-use guideway_model::session::SessionRow;
-use guideway_model::state::DueFailback;
+use guideway_plan::session::SessionRow;
+use guideway_state::state::DueFailback;
 
 use super::HealthTask;
 

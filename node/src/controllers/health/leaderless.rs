@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use guideway_consensus::LeaderContact;
-use guideway_model::State;
-use guideway_model::health::CheckTarget;
+use guideway_plan::health::CheckTarget;
+use guideway_state::State;
 
 use super::HealthTask;
 

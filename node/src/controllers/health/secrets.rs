@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use guideway_health::{Credentials, Prober};
-use guideway_model::health::{Check, SecretScope};
-use guideway_model::meta::Uid;
-use guideway_model::object::ObjectKey;
-use guideway_model::resource::Secret;
-use guideway_model::sealing::{self, Sealer};
-use guideway_model::{Kind, Object, State, certificate, mirror};
+use guideway_plan::health::{Check, SecretScope};
+use guideway_resources::meta::Uid;
+use guideway_resources::resource::Secret;
+use guideway_resources::sealing::{self, Sealer};
+use guideway_resources::{Kind, Object, ObjectKey, certificate, mirror};
+use guideway_state::State;
 
 /// The checks that use Secrets, and the versions that the prober has.
 #[derive(Default)]

@@ -6,11 +6,11 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use guideway_consensus::Consensus;
 use guideway_kubernetes::Cluster;
-use guideway_model::meta::UnixMillis;
-use guideway_model::node::Role;
-use guideway_model::sealing::Sealer;
-use guideway_model::state::Applied;
-use guideway_model::{Command, Outcome};
+use guideway_plan::node::Role;
+use guideway_resources::meta::UnixMillis;
+use guideway_resources::sealing::Sealer;
+use guideway_state::state::Applied;
+use guideway_state::{Command, Outcome};
 use tokio::sync::watch;
 
 /// How long a batch may take to be committed and applied; then the mirror compares both sides again.

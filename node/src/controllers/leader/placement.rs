@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use guideway_duties::leader::placement::Placer;
-use guideway_model::node::Role;
+use guideway_plan::node::Role;
 use tokio::time::{sleep, timeout};
 
 use super::{LeaderTask, POLL_INTERVAL};

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use guideway_model::meta::{Timestamp, UnixMillis};
-use guideway_model::resource::{Drain, DrainDetails, Drained};
-use guideway_model::{Command, NodeId, State};
+use guideway_plan::NodeId;
+use guideway_resources::meta::{Timestamp, UnixMillis};
+use guideway_resources::resource::{Drain, DrainDetails, Drained};
+use guideway_state::{Command, State};
 
 /// One node's session counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -153,8 +154,8 @@ fn recorded(state: &State, drain: &Drain) -> BTreeMap<NodeId, u64> {
 
 #[cfg(test)]
 mod tests {
-    use guideway_model::Kind;
-    use guideway_model::node::Incarnation;
+    use guideway_plan::node::Incarnation;
+    use guideway_resources::Kind;
     use serde_json::json;
 
     use super::*;

@@ -7,9 +7,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use guideway_dataplane::{CloseReason, DataPlane};
-use guideway_model::node::Protocol;
-use guideway_model::session::{SessionRow, SessionState};
-use guideway_model::{Kind, ObjectKey, State};
+use guideway_plan::node::Protocol;
+use guideway_plan::session::{SessionRow, SessionState};
+use guideway_resources::{Kind, ObjectKey};
+use guideway_state::State;
 
 use crate::data_path::DataPath;
 

@@ -4,8 +4,9 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use guideway_admin::node_info;
-use guideway_model::health::{Check, Exchange, Probe};
-use guideway_model::{Kind, plan};
+use guideway_plan::health::{Check, Exchange, Probe};
+use guideway_resources::Kind;
+use guideway_state::plan;
 use serde_json::{Value, json};
 
 use super::*;

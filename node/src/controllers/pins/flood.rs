@@ -14,12 +14,13 @@ use std::time::{Duration, Instant};
 
 use guideway_chaos_tests::Addresses;
 use guideway_consensus::{Config, Consensus, Founding, Joining, Names, Tuning};
-use guideway_model::flow::FlowKey;
-use guideway_model::meta::Uid;
-use guideway_model::node::{Incarnation, NodeInfo, NodeStats, Protocol};
-use guideway_model::object::{FieldValidation, Object};
-use guideway_model::pin::{Holder, PinKey, Pins, PoolNumber};
-use guideway_model::{Command, Kind, State};
+use guideway_plan::flow::FlowKey;
+use guideway_plan::node::{Incarnation, NodeInfo, NodeStats, Protocol};
+use guideway_plan::pin::{Holder, PinKey, Pins, PoolNumber};
+use guideway_resources::meta::Uid;
+use guideway_resources::object::FieldValidation;
+use guideway_resources::{Kind, Object};
+use guideway_state::{Command, State};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 

@@ -14,13 +14,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use guideway_model::diagnosis::{Cause, Finding, Subject};
-use guideway_model::node::SocketKey;
-use guideway_model::plan::{
+use guideway_plan::diagnosis::{Cause, Finding, Subject};
+use guideway_plan::node::SocketKey;
+use guideway_plan::plan::{
     EndpointPhase, Entry, HostPattern, Listener, ListenerName, ListenerService, Route, TlsHandling, Upstream,
 };
-use guideway_model::resource::PortRange;
-use guideway_model::{NodeId, Plan, State};
+use guideway_plan::{NodeId, Plan};
+use guideway_resources::resource::PortRange;
+use guideway_state::State;
 
 use self::components::components;
 use self::reachability::Reachability;

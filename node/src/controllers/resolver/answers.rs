@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use guideway_model::fair;
-use guideway_model::naming::Answer;
-use guideway_model::srv::{SrvGroup, lookup_key_of};
+use guideway_plan::fair;
+use guideway_resources::srv::{SrvGroup, lookup_key_of};
+use guideway_state::naming::Answer;
 
 pub(super) use self::srv::ResolvedSrv;
 

@@ -8,7 +8,7 @@ use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 use futures_util::future::select;
-use guideway_model::resource::can_be_endpoint;
+use guideway_resources::resource::can_be_endpoint;
 use hickory_resolver::config::{ConnectionConfig, NameServerConfig, ResolveHosts, ResolverConfig, ResolverOpts};
 use hickory_resolver::lookup::Lookup;
 use hickory_resolver::lookup_ip::LookupIp;

@@ -8,8 +8,8 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use guideway_model::node::{BindResult, Protocol, SocketKey};
-use guideway_model::plan::Listener;
+use guideway_plan::node::{BindResult, Protocol, SocketKey};
+use guideway_plan::plan::Listener;
 use socket2::{Domain, Socket, Type};
 
 use super::proxied_ports;

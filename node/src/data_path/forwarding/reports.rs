@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use guideway_dataplane::{ExternalReporter, FlowOutcome};
 use guideway_forwarding::{Event, Failure, Observer, PinMove, Reason, Report};
-use guideway_model::diagnosis::{Basis, Cause, Counts, Subject};
-use guideway_model::node::Protocol;
-use guideway_model::plan::{Entry, ListenerName, Pool};
-use guideway_model::resource::ForwardingMode;
+use guideway_plan::diagnosis::{Basis, Cause, Counts, Subject};
+use guideway_plan::node::Protocol;
+use guideway_plan::plan::{Entry, ListenerName, Pool};
+use guideway_resources::resource::ForwardingMode;
 use tokio::sync::Notify;
 
 type FailureCounts = BTreeMap<(Arc<ListenerName>, Arc<str>), Counts>;

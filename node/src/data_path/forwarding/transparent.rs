@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use guideway_forwarding::support;
-use guideway_model::Plan;
-use guideway_model::plan::{EndpointPhase, Entry, Listener, Pool};
-use guideway_model::resource::ForwardingMode;
+use guideway_plan::Plan;
+use guideway_plan::plan::{EndpointPhase, Entry, Listener, Pool};
+use guideway_resources::resource::ForwardingMode;
 
 /// The pools that only the proxy serves, but whose endpoints the forwarder probes.
 pub(super) fn proxied_pools(plan: &Plan) -> impl Iterator<Item = Arc<Pool>> {

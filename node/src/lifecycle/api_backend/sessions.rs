@@ -8,11 +8,12 @@ use futures_util::future::BoxFuture;
 use guideway_api::ports::{
     ClosedSessions, FoundEvents, FoundSessions, NodeSilent, SessionImpact, Sessions, TriedChange,
 };
-use guideway_model::session::{
+use guideway_plan::session::{
     LocalSessionId, Rates, Sampling, SessionDetail, SessionEventQuery, SessionFilter, SessionId, SessionQuery,
     WatchCursors,
 };
-use guideway_model::{Incarnation, NodeId, Plan, State};
+use guideway_plan::{Incarnation, NodeId, Plan};
+use guideway_state::State;
 
 use super::ConsensusCluster;
 use crate::rpc::{RpcRequest, RpcResponse, timed_pages};

@@ -1,7 +1,7 @@
 //! Collects traffic statistics and closed sessions from the live nodes.
 
 use guideway_api::ports::{FoundClosed, FoundStats};
-use guideway_model::traffic::{ClosedQuery, StatsQuery};
+use guideway_plan::traffic::{ClosedQuery, StatsQuery};
 
 use crate::rpc::{RpcClient, RpcRequest, RpcResponse};
 

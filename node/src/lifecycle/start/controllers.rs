@@ -2,8 +2,8 @@
 
 use guideway_config::Config;
 use guideway_health::Prober;
-use guideway_model::Incarnation;
-use guideway_model::pin::Holder;
+use guideway_plan::Incarnation;
+use guideway_plan::pin::Holder;
 
 use super::consensus::Member;
 use super::data_path::Planes;

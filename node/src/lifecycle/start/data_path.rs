@@ -6,7 +6,7 @@ use guideway_config::{AccessLogTarget, Config};
 use guideway_consensus::Consensus;
 use guideway_dataplane::plane::upgrade::Import;
 use guideway_dataplane::{AccessLogSink, DataPlane};
-use guideway_model::{Incarnation, NodeId};
+use guideway_plan::{Incarnation, NodeId};
 use tokio::sync::watch;
 
 use super::Startup;

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use guideway_dataplane::plane::upgrade::Import;
-use guideway_model::state::Applied;
+use guideway_state::state::Applied;
 use tokio::sync::watch;
 
 use super::Startup;

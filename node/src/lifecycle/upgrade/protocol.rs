@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use guideway_model::Incarnation;
+use guideway_plan::Incarnation;
 use serde::{Deserialize, Serialize};
 
 /// The versions of these messages, of the data plane's parts and of the floating addresses' section.

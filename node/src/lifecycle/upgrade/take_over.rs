@@ -13,7 +13,8 @@ use guideway_config::Config;
 use guideway_consensus::{Consensus, CredentialsError, identity_summary};
 use guideway_dataplane::plane::upgrade::{Import, ImportError};
 use guideway_forwarding::PreloadedProgram;
-use guideway_model::{Incarnation, State};
+use guideway_plan::Incarnation;
+use guideway_state::State;
 use guideway_system::channel::{Channel, Frame};
 use guideway_vip::Handover;
 

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use guideway_api::AuditLog;
 use guideway_api::ports::AuditQuery;
-use guideway_model::meta::{Timestamp, UnixMillis};
+use guideway_resources::meta::{Timestamp, UnixMillis};
 use serde_json::Value;
 
 const AUDIT_LINES: usize = 1000;

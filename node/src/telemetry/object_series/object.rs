@@ -2,10 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use guideway_model::plan::ListenerName;
-use guideway_model::serving::Problems;
-use guideway_model::traffic::{Key, RouteName, inventory_with};
-use guideway_model::{Kind, Plan, State};
+use guideway_plan::Plan;
+use guideway_plan::plan::ListenerName;
+use guideway_plan::traffic::{Key, RouteName};
+use guideway_resources::Kind;
+use guideway_state::State;
+use guideway_state::inventory::inventory_with;
+use guideway_state::serving::Problems;
 use metrics::Label;
 
 /// The label value beyond a quota. No object can have this name.

@@ -1,5 +1,5 @@
-use guideway_model::node::Protocol;
-use guideway_model::traffic::{self, RouteName};
+use guideway_plan::node::Protocol;
+use guideway_plan::traffic::{self, RouteName};
 use metrics::Recorder;
 use metrics_exporter_prometheus::PrometheusBuilder;
 

@@ -1,6 +1,6 @@
 //! The message format of RFC 5424, section 6.
 
-use guideway_model::meta::{Timestamp, UnixMillis};
+use guideway_resources::meta::{Timestamp, UnixMillis};
 
 /// The header fields that all messages of one log share.
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-use guideway_model::Kind;
+use guideway_resources::Kind;
 use serde_json::{Value, json};
 
 use super::super::fields_of;

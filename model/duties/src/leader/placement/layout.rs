@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 
 use super::stability::Stability;
 use super::{Address, Placement};

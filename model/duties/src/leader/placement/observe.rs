@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use guideway_model::floating::{Assignment, MoveReason};
-use guideway_model::resource::{AddressUser, PlacementStatus};
-use guideway_model::{Command, NodeId, State};
+use guideway_plan::NodeId;
+use guideway_plan::floating::{Assignment, MoveReason};
+use guideway_resources::resource::{AddressUser, PlacementStatus};
+use guideway_state::{Command, State};
 
 use super::{Address, Member, Observation, Placement, Placer, Policy};
 

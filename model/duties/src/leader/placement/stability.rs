@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use guideway_model::NodeId;
+use guideway_plan::NodeId;
 
 use super::{Address, Member, Observation};
 

@@ -1,4 +1,4 @@
-use guideway_model::node::{Incarnation, NodeId};
+use guideway_plan::node::{Incarnation, NodeId};
 
 use super::super::fixture::{endpoint, key};
 use super::*;

@@ -23,7 +23,6 @@ impl State {
         self.health.targets()
     }
 
-
     /// Whether both states have the same health-check targets. O(1), with possible false negatives.
     pub fn watches_same(&self, other: &State) -> bool {
         self.health.has_targets_of(&other.health)
@@ -38,7 +37,6 @@ impl State {
     pub fn routes_of_target<'a>(&'a self, watched: &'a CheckTarget) -> impl Iterator<Item = &'a ObjectKey> {
         self.health.routes_of(watched)
     }
-
 
     /// The namespace whose share of the probes and reports a target uses.
     pub fn namespace_of_target<'a>(&'a self, watched: &'a CheckTarget) -> &'a str {
@@ -133,7 +131,6 @@ impl State {
     pub fn check_targets_of(&self, route: &ObjectKey) -> Arc<BTreeSet<CheckTarget>> {
         self.health.check_targets_of(route)
     }
-
 
     fn update_health(&mut self, update: impl FnOnce(&mut Health, &mut Context<'_>)) {
         let mut cx = Context {

@@ -1,4 +1,4 @@
-use guideway_model::plan::ListenerName;
+use guideway_plan::plan::ListenerName;
 
 use super::*;
 

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use guideway_duties::eligibility::{Fault, Findings, passes_writer_check};
 use guideway_forwarding::{HostProblem, support};
-use guideway_model::floating::ProblemKind;
-use guideway_model::node::BindAddress;
-use guideway_model::resource::ForwardingMode;
-use guideway_model::{NodeId, Plan, State};
+use guideway_plan::floating::ProblemKind;
+use guideway_plan::node::BindAddress;
+use guideway_plan::{NodeId, Plan};
+use guideway_resources::resource::ForwardingMode;
+use guideway_state::State;
 use guideway_vip::{Announcer, Reachability, View};
 use tokio::sync::watch;
 use tokio::time::Instant;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use guideway_forwarding::ProbeResults;
-use guideway_model::fair;
+use guideway_plan::fair;
 use guideway_vip::{Groups, Pinger, Reachability};
 
 use crate::data_path::DataPath;

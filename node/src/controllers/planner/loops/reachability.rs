@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 
-use guideway_model::node::{BindAddress, BindResult, NodeRecord, Protocol};
-use guideway_model::plan::Listener;
-use guideway_model::{NodeId, Plan, State};
+use guideway_plan::member::NodeRecord;
+use guideway_plan::node::{BindAddress, BindResult, Protocol};
+use guideway_plan::plan::Listener;
+use guideway_plan::{NodeId, Plan};
+use guideway_state::State;
 
 use crate::system::routing::RoutingTable;
 

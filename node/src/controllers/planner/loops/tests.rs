@@ -1,8 +1,11 @@
 //! Which routes form a loop. This node is `a`; `b` has the peer address 203.0.113.2. Nothing is sent.
 
-use guideway_model::meta::UnixMillis;
-use guideway_model::node::{BindAddress, BindFailure, BindResult, NodeInfo, Protocol};
-use guideway_model::{Command, Incarnation, Kind, plan};
+use guideway_plan::Incarnation;
+use guideway_plan::node::{BindAddress, BindFailure, BindResult, NodeInfo, Protocol};
+use guideway_resources::Kind;
+use guideway_resources::meta::UnixMillis;
+use guideway_state::Command;
+use guideway_state::plan;
 use serde_json::{Value, json};
 
 use super::*;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use guideway_model::fair;
+use guideway_plan::fair;
 
 use super::{Answers, NameState, failed};
 

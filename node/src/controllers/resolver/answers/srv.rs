@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use guideway_model::naming::Answer;
-use guideway_model::srv::{self, SrvGroup};
+use guideway_resources::srv::{self, SrvGroup};
+use guideway_state::naming::Answer;
 
 use super::{Answers, FAILURES, MAX_TTL, MIN_TTL, RETRY, Resolved};
 

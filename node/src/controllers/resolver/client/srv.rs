@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use futures_util::{StreamExt, stream};
-use guideway_model::srv::SrvGroup;
+use guideway_resources::srv::SrvGroup;
 use hickory_resolver::proto::rr::{RData, RecordType};
 
 use super::{Client, explain, within};

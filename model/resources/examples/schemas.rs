@@ -1,5 +1,5 @@
 //! Writes the JSON Schema of every kind and version to a directory:
-//! `cargo run -p guideway-model --example schemas DIRECTORY`. With `--check`, writes nothing and fails on a stale or
+//! `cargo run -p guideway-resources --example schemas DIRECTORY`. With `--check`, writes nothing and fails on a stale or
 //! extra file. With `--fields` alone, prints the field reference, and with `--settings` the data of the dashboard's forms.
 
 use std::collections::BTreeMap;
@@ -8,17 +8,17 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::{env, fs, io};
 
-use guideway_model::Kind;
-use guideway_model::schema::{json_schema, json_schema_path};
+use guideway_resources::Kind;
+use guideway_resources::schema::{json_schema, json_schema_path};
 
 fn main() -> io::Result<ExitCode> {
     let mut arguments: Vec<String> = env::args().skip(1).collect();
     if arguments == ["--fields"] {
-        write!(io::stdout(), "{}", guideway_model::fields::page())?;
+        write!(io::stdout(), "{}", guideway_resources::fields::page())?;
         return Ok(ExitCode::SUCCESS);
     }
     if arguments == ["--settings"] {
-        write!(io::stdout(), "{}", guideway_model::fields::form_settings())?;
+        write!(io::stdout(), "{}", guideway_resources::fields::form_settings())?;
         return Ok(ExitCode::SUCCESS);
     }
     let check = arguments.iter().any(|argument| argument == "--check");

@@ -1,8 +1,7 @@
 //! `healthCheck` of a Backend and a BackendTrafficPolicy.
 
-use guideway_model::Kind;
-use guideway_model::health::{Check, DnsProbe, Exchange, HttpProbe, Probe, TlsProbe, Trust};
-use guideway_model::object::Object;
+use guideway_resources::probe::{Check, DnsProbe, Exchange, HttpProbe, Probe, TlsProbe, Trust};
+use guideway_resources::{Kind, Object};
 
 use crate::{accept, reject};
 

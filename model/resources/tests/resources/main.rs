@@ -16,9 +16,9 @@ mod service;
 mod tls_policies;
 mod update;
 
-use guideway_model::Kind;
-use guideway_model::object::{FieldValidation, Object};
-use guideway_model::outcome::Cause;
+use guideway_resources::object::FieldValidation;
+use guideway_resources::validation::Cause;
+use guideway_resources::{Kind, Object};
 use serde_json::Value;
 
 fn yaml(text: &str) -> Value {

@@ -1,12 +1,67 @@
-//! Replays the recorded logs of a released cluster level; `level_6.rs` describes their format.
+//! The released cluster levels are frozen: recorded logs give, entry by entry, the outcome and state that the release computed.
+//!
+//! A line of `model/testdata/level-LEVEL/*.log` is `DIGEST PROPOSAL`. The digest covers the outcome, the snapshot records and the events
+//! after that entry. An empty line starts another cluster, which may begin at a lower level and be finalized. The proposals are those of
+//! this crate's scenario and property tests, selected to cover every field, condition and message that these reach.
+//!
+//! A line of `finalize-LEVEL.txt` is `DIGEST LOG CLUSTER`: the digest after finalizing that cluster of an earlier level's log.
+//!
+//! If a test fails, put the new behaviour behind a higher level; never record these files again.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use guideway_model::{Command, Outcome, Proposal, State, wire};
+use guideway_state::{Command, Outcome, Proposal, State, wire};
+
+#[test]
+fn level_6_gives_the_released_state() {
+    check(6, 1);
+}
+
+#[test]
+fn level_7_gives_the_released_state() {
+    check(7, 2);
+}
+
+#[test]
+fn level_8_gives_the_released_state() {
+    check(8, 3);
+}
+
+#[test]
+fn level_9_gives_the_released_state() {
+    check(9, 4);
+}
+
+#[test]
+fn level_10_gives_the_released_state() {
+    check(10, 5);
+}
+
+#[test]
+fn finalizing_level_6_gives_the_released_state() {
+    check_finalize(6);
+}
+
+#[test]
+fn finalizing_level_7_gives_the_released_state() {
+    check_finalize(7);
+}
+
+#[test]
+fn finalizing_level_8_gives_the_released_state() {
+    check_finalize(8);
+}
+
+#[test]
+fn finalizing_level_9_gives_the_released_state() {
+    check_finalize(9);
+}
+
+const LAST_RELEASED: u32 = 10;
 
 fn directory(level: u32) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("testdata/level-{level}"))
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../testdata/level-{level}"))
 }
 
 /// The logs of a level, sorted.
@@ -18,8 +73,8 @@ fn logs(level: u32) -> Vec<PathBuf> {
     paths
 }
 
-/// Checks the encoding and the digest of every entry of a level; returns the number of entries.
-pub(crate) fn check(level: u32, wire_version: u8) -> usize {
+/// Checks the encoding and the digest of every entry of a level.
+fn check(level: u32, wire_version: u8) {
     let mut entries = 0;
     for path in logs(level) {
         let mut state = State::default();
@@ -46,13 +101,12 @@ pub(crate) fn check(level: u32, wire_version: u8) -> usize {
         }
         assert_eq!(state.level(), level);
     }
-    entries
+    assert!(entries > 1000, "only {entries} entries");
 }
 
-/// Finalizes each cluster of one level's logs at a higher level, and checks the digests in a file of that level.
-pub(crate) fn check_finalize(from: u32, to: u32, file: &str) {
-    let digests = fs::read_to_string(directory(to).join(file)).expect("the recorded digests");
-    let mut expected = digests.lines();
+/// Finalizes each cluster of a level's logs at each later released level, and checks the digests.
+fn check_finalize(from: u32) {
+    let mut clusters = Vec::new();
     for path in logs(from) {
         let name = path.file_name().expect("a file name").display();
         for (cluster, number) in fs::read_to_string(&path).expect("a log").split("\n\n").zip(1..) {
@@ -61,15 +115,25 @@ pub(crate) fn check_finalize(from: u32, to: u32, file: &str) {
                 let (_, json) = line.split_once(' ').expect("a digest and a proposal");
                 state.apply(serde_json::from_str(json).expect("a proposal"));
             }
+            clusters.push((format!("{name} {number}"), state));
+        }
+    }
+    for to in from + 1..=LAST_RELEASED {
+        let digests = fs::read_to_string(directory(to).join(format!("finalize-{from}.txt"))).expect("the digests");
+        assert_eq!(digests.lines().count(), clusters.len());
+        for ((name, state), expected) in clusters.iter().zip(digests.lines()) {
+            let mut state = state.clone();
             let outcome = state.apply(Proposal {
                 time: state.time(),
                 command: Command::Finalize { level: to },
             });
-            let actual = format!("{} {name} {number}", digest(&outcome, &state));
-            assert_eq!(Some(actual.as_str()), expected.next());
+            assert_eq!(
+                format!("{} {name}", digest(&outcome, &state)),
+                expected,
+                "to level {to}"
+            );
         }
     }
-    assert_eq!(expected.next(), None);
 }
 
 /// FNV-1a, 64 bits: stable by definition.

@@ -1,7 +1,6 @@
 //! ListenerSet and ReferenceGrant.
 
-use guideway_model::Kind;
-use guideway_model::object::Object;
+use guideway_resources::{Kind, Object};
 
 use crate::{accept, decode, object, reject};
 

@@ -1,8 +1,7 @@
 //! Gateway and GatewayClass.
 
-use guideway_model::Kind;
-use guideway_model::object::Object;
-use guideway_model::resource::{RouteNamespaceScope, TlsMode};
+use guideway_resources::resource::{RouteNamespaceScope, TlsMode};
+use guideway_resources::{Kind, Object};
 
 use crate::{accept, reject};
 

@@ -5,13 +5,13 @@ mod invalid;
 use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_model::object::Object;
-use guideway_model::plan::{
+use guideway_resources::fields::level_of;
+use guideway_resources::resource::ForwardingMode;
+use guideway_resources::settings::{
     Affinity, AffinityKind, Amplification, BackendSettings, ClientPrefix, ClientSettings, ClusterGuard, DatagramBounds,
     GuardSettings, Keepalive, LimitScope, ProxyIn, ProxyOut, ProxyVersion, Rate, Refusal, Replication, UdpSettings,
 };
-use guideway_model::resource::ForwardingMode;
-use guideway_model::{Command, Kind, State};
+use guideway_resources::{Kind, Object};
 
 use crate::{accept, decode, object, reject};
 
@@ -238,12 +238,7 @@ fn connection_settings_need_level_9() {
             backend(&format!("circuitBreaker: {{{limit}, queueTimeout: 1s}}")),
         ),
     ] {
-        let (object, uid) = (accept(kind, &body), guideway_model::meta::Uid("policy".to_owned()));
-        let refusal = State::default().check_level(&Command::Create { object, uid });
-        assert!(
-            matches!(refusal, Err(guideway_model::Refusal::LevelTooLow { needed: 9, .. })),
-            "{body}: {refusal:?}"
-        );
+        assert_eq!(level_of(&accept(kind, &body)), 9, "{body}");
     }
 }
 

@@ -6,10 +6,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use guideway_model::Kind;
-use guideway_model::object::{FieldValidation, Object};
-use guideway_model::outcome::Cause;
-use guideway_model::schema;
+use guideway_resources::object::FieldValidation;
+use guideway_resources::validation::Cause;
+use guideway_resources::{Kind, Object, schema};
 use serde_json::{Map, Value};
 
 fn decode(kind: Kind, json: Value) -> Result<Object, Vec<Cause>> {
@@ -18,7 +17,7 @@ fn decode(kind: Kind, json: Value) -> Result<Object, Vec<Cause>> {
 
 /// The Gateway API module that the conformance suite pins.
 fn upstream() -> PathBuf {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/gateway-api.sh");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scripts/gateway-api.sh");
     let output = Command::new(script).output().expect("the script runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     PathBuf::from(String::from_utf8(output.stdout).expect("UTF-8").trim_end())

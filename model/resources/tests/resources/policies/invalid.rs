@@ -1,6 +1,6 @@
 //! The rules of policies, with their fields and messages.
 
-use guideway_model::Kind;
+use guideway_resources::Kind;
 
 use super::{backend, client};
 use crate::reject;

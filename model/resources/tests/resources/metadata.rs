@@ -1,7 +1,7 @@
 //! `metadata`.
 
-use guideway_model::Kind;
-use guideway_model::meta::Timestamp;
+use guideway_resources::Kind;
+use guideway_resources::meta::Timestamp;
 use serde_json::{Value, json};
 
 use crate::{decode, expect_causes, object};

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use guideway_model::Kind;
-use guideway_model::object::{FieldValidation, Object};
-use guideway_model::resource::Blob;
+use guideway_resources::object::FieldValidation;
+use guideway_resources::resource::Blob;
+use guideway_resources::{Kind, Object};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 

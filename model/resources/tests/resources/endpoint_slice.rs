@@ -1,8 +1,7 @@
 //! EndpointSlice.
 
-use guideway_model::Kind;
-use guideway_model::object::Object;
-use guideway_model::resource::IpProtocol;
+use guideway_resources::resource::IpProtocol;
+use guideway_resources::{Kind, Object};
 
 use crate::{accept, object, reject};
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use guideway_model::Kind;
-use guideway_model::object::{Object, spec_equal, validate_update};
+use guideway_resources::object::{spec_equal, validate_update};
+use guideway_resources::{Kind, Object};
 
 use crate::accept;
 

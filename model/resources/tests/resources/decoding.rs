@@ -1,9 +1,9 @@
 //! Unknown fields, wrong types, versions, status.
 
-use guideway_model::Kind;
-use guideway_model::object::{FieldValidation, Object};
-use guideway_model::outcome::CauseReason;
-use guideway_model::resource::{Gateway, Service};
+use guideway_resources::object::FieldValidation;
+use guideway_resources::resource::{Gateway, Service};
+use guideway_resources::validation::CauseReason;
+use guideway_resources::{Kind, Object};
 use serde_json::{Value, json};
 
 use crate::{accept, decode, expect_causes, object};

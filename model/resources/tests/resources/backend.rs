@@ -1,7 +1,6 @@
 //! Backend.
 
-use guideway_model::Kind;
-use guideway_model::object::Object;
+use guideway_resources::{Kind, Object};
 
 use crate::{accept, reject};
 

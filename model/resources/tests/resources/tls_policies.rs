@@ -1,6 +1,6 @@
 //! BackendTLSPolicy.
 
-use guideway_model::Kind;
+use guideway_resources::Kind;
 
 use crate::{accept, decode, object, reject};
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use guideway_model::Kind;
-use guideway_model::object::{FieldValidation, Object};
-use guideway_model::resource::{AtDeadline, DrainUdp, Drained, GatewayDuration};
+use guideway_resources::object::FieldValidation;
+use guideway_resources::resource::{AtDeadline, DrainUdp, Drained, GatewayDuration};
+use guideway_resources::{Kind, Object};
 
 use crate::{accept, object, reject};
 

@@ -1,10 +1,10 @@
 //! Service and Namespace.
 
-use guideway_model::Kind;
-use guideway_model::object::{FieldValidation, Object};
-use guideway_model::resource::{
+use guideway_resources::object::FieldValidation;
+use guideway_resources::resource::{
     ExternalTrafficPolicy, IntOrString, InternalTrafficPolicy, IpProtocol, Service, ServiceType,
 };
+use guideway_resources::{Kind, Object};
 
 use serde_json::Value;
 

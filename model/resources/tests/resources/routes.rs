@@ -1,6 +1,6 @@
 //! Validation shared by TCPRoute, UDPRoute and TLSRoute, and TLSRoute hostnames.
 
-use guideway_model::Kind;
+use guideway_resources::Kind;
 
 use crate::{accept, decode, expect_causes, object, reject};
 

@@ -1,7 +1,7 @@
 //! Secret and ConfigMap.
 
-use guideway_model::Kind;
-use guideway_model::object::{FieldValidation, Object, validate_update};
+use guideway_resources::object::{FieldValidation, validate_update};
+use guideway_resources::{Kind, Object};
 use serde_json::json;
 
 use crate::{accept, decode, object, reject};
