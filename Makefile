@@ -48,7 +48,7 @@ test-arm64: ## As root: cross-build the packages, and run an arm64 node under QE
 test-kubernetes: ## As root: test against a real Kubernetes control plane, installed with micromamba
 	@PART=kubernetes scripts/test-all.sh
 
-test-upgrade: ## Upgrade a real cluster from each release, built from git or named by PREVIOUS; as root also in place
+test-upgrade: ## Upgrade a real cluster from the last release, built from git or named by PREVIOUS; as root also in place
 	@scripts/test-upgrade.sh
 
 test-ansible: ## As root: lint the Ansible role, and run it against containers with systemd and SSH (docs/start/ansible.md)

@@ -7,7 +7,7 @@ source scripts/lab.sh
 source scripts/steps.sh
 
 all_parts=(
-  crates forwarding failover kubernetes dashboard upgrade-0.1 upgrade-0.2 upgrade-0.3 upgrade-0.4
+  crates forwarding failover kubernetes dashboard upgrade
   kernel-bonds kernel-links kernel-packets kernel-6.1 kernel-6.12 ansible-2.14 ansible-2.19 keycloak rest
 )
 
@@ -48,11 +48,9 @@ part_dashboard() {
   run_tests --profile part-dashboard
 }
 
-# Each release has its own part, because building it takes longer than the test.
-part_upgrade_0.1() { scripts/test-upgrade.sh 0.1.0; }
-part_upgrade_0.2() { scripts/test-upgrade.sh 0.2.0; }
-part_upgrade_0.3() { scripts/test-upgrade.sh 0.3.0; }
-part_upgrade_0.4() { scripts/test-upgrade.sh 0.4.0; }
+part_upgrade() {
+  scripts/test-upgrade.sh
+}
 
 # kernel_tests PROFILE: FILTER selects some by name.
 kernel_tests() {

@@ -42,7 +42,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          # The upgrade test builds earlier releases.
+          # The upgrade test builds the last release.
           fetch-depth: 0
       - uses: actions/setup-node@v4
         with:

@@ -9,6 +9,7 @@ use std::net::Ipv4Addr;
 use criterion::{BatchSize, BenchmarkId, Criterion, criterion_main};
 use guideway_plan::node::NodeInfo;
 use guideway_plan::plan::{ListenerService, Plan};
+use guideway_resources::level;
 use guideway_resources::meta::{Uid, UnixMillis};
 use guideway_resources::object::FieldValidation;
 use guideway_resources::{Kind, Object};
@@ -125,7 +126,7 @@ impl Cluster {
                 metrics_url: String::new(),
                 data_address: None,
                 version: String::new(),
-                level: State::LEVEL,
+                level: level::CURRENT,
                 witness: false,
             },
         });

@@ -54,11 +54,7 @@ impl Workload {
         let streams: Vec<SocketAddr> = workload.streams.iter().map(Endpoint::address).collect();
         let api = nodes[0].api();
         workload.add_endpoint(nodes);
-        // No node has this address. Upgraded nodes would report that with a command that the previous release cannot read.
-        let mut elsewhere = manifest::gateway("elsewhere", &[("main", port)]);
-        elsewhere["spec"]["addresses"] = serde_json::json!([{"value": "192.0.2.100"}]);
         api.apply_together(&[
-            elsewhere,
             manifest::backend("tcp", &streams),
             manifest::route_to_backend("TCPRoute", "tcp", "edge", "tcp", "tcp"),
             manifest::route_to_backend("UDPRoute", "udp", "edge", "udp", "udp"),

@@ -5,5 +5,6 @@ mod house;
 mod licenses;
 mod released_data;
 mod released_interfaces;
+mod released_logs;
 mod released_upgrade_protocol;
 mod same_endpoint;

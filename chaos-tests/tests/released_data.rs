@@ -1,5 +1,6 @@
 //! Promise: a data directory and a backup that a release wrote open whole: every object, the Secret's content, the token, the
-//! pins, and the endpoint of every flow key. They survive finalizing, too.
+//! pins, and the endpoint of every flow key. They survive finalizing, too. A cluster below the level of the last release
+//! gets there by itself, with a backup.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -8,6 +9,9 @@ use guideway_chaos_tests::member::Member;
 use guideway_chaos_tests::released::{self, data};
 use guideway_chaos_tests::{Addresses, http, wait};
 use serde_json::Value;
+
+/// The level of the last release.
+const SERVED_LEVEL: u64 = 10;
 
 #[test]
 fn a_released_data_directory_opens_whole() {
@@ -27,26 +31,41 @@ fn a_released_data_directory_opens_whole() {
             data::BACKUP
         );
 
-        check_before_and_after_finalizing(&release, &mut node);
+        let level = check_before_and_after_finalizing(&release, &mut node);
+        let saved = node.data_dir().join(format!("level-{level}.backup"));
+        assert_eq!(saved.exists(), level < SERVED_LEVEL, "{}", saved.display());
+        if level < SERVED_LEVEL {
+            let first_line = |path: &Path| read(path).split(|byte| *byte == b'\n').next().map(<[u8]>::to_vec);
+            assert_eq!(
+                first_line(&saved),
+                first_line(&backup),
+                "the release must be able to restore it"
+            );
+            restore_and_check(&release, &saved);
+        }
     }
 }
 
 #[test]
 fn a_released_backup_is_restored_whole() {
     for release in released::directories() {
-        let (addresses, directory) = (Addresses::claim(), tempfile::tempdir().expect("a directory"));
-        let kept = directory.path().join("kept");
-        data::unpack(&release, &kept);
-        let mut node = Member::prepare(directory.path(), "restored", addresses.base());
-        let [backup, identity] =
-            [release.join(data::BACKUP), kept.join("identity")].map(|path| path.display().to_string());
-        node.guideway(&["restore", "--from", &backup, "--identity", &identity])
-            .expect("restored");
-        check_before_and_after_finalizing(&release, &mut node);
+        restore_and_check(&release, &release.join(data::BACKUP));
     }
 }
 
-fn check_before_and_after_finalizing(release: &Path, node: &mut Member) {
+fn restore_and_check(release: &Path, backup: &Path) {
+    let (addresses, directory) = (Addresses::claim(), tempfile::tempdir().expect("a directory"));
+    let kept = directory.path().join("kept");
+    data::unpack(release, &kept);
+    let mut node = Member::prepare(directory.path(), "restored", addresses.base());
+    let [backup, identity] = [backup, &kept.join("identity")].map(|path| path.display().to_string());
+    node.guideway(&["restore", "--from", &backup, "--identity", &identity])
+        .expect("restored");
+    check_before_and_after_finalizing(release, &mut node);
+}
+
+/// Returns the level of the release.
+fn check_before_and_after_finalizing(release: &Path, node: &mut Member) -> u64 {
     let json = std::fs::read(release.join(data::EXPECTED)).expect("expectations");
     let expected: data::Expected = serde_json::from_slice(&json).expect("JSON");
     let kinds: BTreeSet<&str> = expected
@@ -65,36 +84,27 @@ fn check_before_and_after_finalizing(release: &Path, node: &mut Member) {
     );
     node.set("api.plain_http = true");
     node.start();
-    check(node, &expected, |_| true);
+    let recorded_level = expected.level.unwrap_or(6);
+    check(node, &expected, |object| {
+        recorded_level == SERVED_LEVEL || !data::is_built_in(object)
+    });
 
     let [level, supported] = data::levels(&node.api());
-    assert_eq!(level, expected.level.unwrap_or(6));
-    let said = wait::until("finalizing", || node.guideway(&["cluster", "finalize"]));
-    let outcome = match supported > level {
-        true => format!("cluster level raised from {level} to {supported}"),
-        false => format!("the cluster is at level {level} already"),
-    };
+    assert_eq!(level, SERVED_LEVEL);
+    let said = wait::until("finalizing", || {
+        node.guideway(&["cluster", "finalize", "--accept-changes"])
+    });
+    let outcome = format!("cluster level raised from {level} to {supported}");
     assert!(said.starts_with(&outcome), "{said}");
     node.kill();
     node.start();
-    // A new level may add built-in roles, and rules to the existing ones.
-    check(node, &expected, |object| {
-        object["metadata"]["labels"]["guideway.dev/built-in"].is_null()
-    });
+    check(node, &expected, |object| !data::is_built_in(object));
+    recorded_level
 }
 
 fn check(node: &Member, expected: &data::Expected, is_compared: impl Fn(&Value) -> bool) {
     let api = node.api();
-    let found = data::objects(&api);
-    for object in expected.objects.iter().filter(|object| is_compared(object)) {
-        let stored = found
-            .iter()
-            .find(|stored| stored["metadata"]["uid"] == object["metadata"]["uid"]);
-        let stored = stored.unwrap_or_else(|| panic!("gone: {object}"));
-        assert_eq!(written_part(stored), written_part(object));
-    }
-    let count = |objects: &[Value]| objects.iter().filter(|object| is_compared(object)).count();
-    assert_eq!(count(&found), count(&expected.objects));
+    data::assert_objects(&api, &expected.objects, is_compared);
     if expected.level.is_some() {
         assert_eq!(data::revisions(&api), expected.revisions);
     }
@@ -114,12 +124,4 @@ fn check(node: &Member, expected: &data::Expected, is_compared: impl Fn(&Value) 
             .status
     };
     assert_eq!((as_jane("services"), as_jane("secrets")), (200, 403));
-}
-
-/// Without the status, which names the node's address; the comparison of backups covers it.
-fn written_part(object: &Value) -> Value {
-    let mut object = object.clone();
-    object["status"] = Value::Null;
-    object["metadata"]["resourceVersion"] = Value::Null;
-    object
 }

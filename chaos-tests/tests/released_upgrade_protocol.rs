@@ -106,6 +106,34 @@ fn node_takes_over_from_the_release() {
     assert_eq!(replies, outline(expected));
 }
 
+#[test]
+fn node_refuses_to_take_over_a_cluster_below_the_served_level() {
+    let (addresses, directory) = (Addresses::claim(), tempfile::tempdir().expect("a directory"));
+    let node = released_node(directory.path(), &addresses);
+    let mut frames = golden("old");
+    for offer in frames.iter_mut().filter_map(|frame| frame.message.get_mut("Offer")) {
+        (offer["data_dir"], offer["cluster_level"]) = (json!(node.data_dir()), json!(9));
+    }
+    let (mut channel, stdin) = UnixStream::pair().expect("a socket pair");
+    channel.set_read_timeout(Some(wait::DEADLINE)).expect("a timeout");
+    channel.write_all(&encode(&frames)).expect("an open socket");
+    let mut command = node.command(&["run", "--handover"]);
+    let output = command.stdin(OwnedFd::from(stdin)).output().expect("a process");
+    assert!(!output.status.success());
+
+    // The refusal is the first reply, so the old process has closed nothing.
+    let reply = read_frame(&mut channel).expect("a reply").message;
+    let reason = reply["Failed"]["reason"].as_str().expect("a refusal");
+    for part in [
+        "is at level 9",
+        "every node to 0.5.0",
+        "`guideway cluster finalize`",
+        "stop all nodes",
+    ] {
+        assert!(reason.contains(part), "{reason}");
+    }
+}
+
 struct Frame {
     message: Value,
     payload: Vec<u8>,

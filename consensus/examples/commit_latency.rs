@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use guideway_consensus::{Config, Consensus, Founding, Joining, Names, Tuning};
 use guideway_plan::node::{Incarnation, NodeInfo, NodeStats};
 use guideway_resources::Object;
+use guideway_resources::level;
 use guideway_resources::meta::Uid;
 use guideway_resources::resource::Namespace;
 use guideway_state::Command;
@@ -62,7 +63,7 @@ async fn start(directory: &Path) -> anyhow::Result<Vec<Consensus>> {
             metrics_url: String::new(),
             data_address: None,
             version: String::new(),
-            level: guideway_state::State::LEVEL,
+            level: level::CURRENT,
             witness: false,
         };
         let data_dir = directory.join(&facts.name);

@@ -8,6 +8,7 @@
 //! ```
 //! Numbers are big-endian. Records are those of a snapshot: Secrets are encrypted in them, and no key is in the file.
 
+pub(crate) mod migration;
 pub(crate) mod offline;
 pub(crate) mod recover;
 pub(crate) mod restore;
@@ -15,23 +16,15 @@ pub(crate) mod restore;
 use std::path::{Path, PathBuf};
 
 use guideway_plan::NodeId;
-use guideway_resources::{Kind, Object};
+use guideway_resources::{Kind, Object, level};
 use guideway_state::State;
 use guideway_state::state::{Applied, SnapshotDecodeError};
 use serde::{Deserialize, Serialize};
 
 /// Prefix of every backup, followed by the format version.
 const MAGIC: &str = "guideway-backup ";
-/// The version of a backup at cluster level 6.
-const LEVEL_6_VERSION: u32 = 1;
-/// The version at cluster level 7.
-const LEVEL_7_VERSION: u32 = 2;
-/// The version at cluster level 8.
-const LEVEL_8_VERSION: u32 = 3;
-/// The version at cluster level 9.
-const LEVEL_9_VERSION: u32 = 4;
 /// The version at the newest level. The layout is the same; the number stops older binaries.
-const VERSION: u32 = 5;
+const VERSION: u32 = level::release(level::CURRENT).backup;
 /// Maximum length of the version line and of the header line.
 const MAX_LINE_BYTES: usize = 64 << 10;
 
@@ -144,13 +137,7 @@ fn sealed_secrets(state: &State) -> usize {
 pub fn backup(applied: &Applied) -> impl Iterator<Item = Vec<u8>> + Send + use<> {
     // Cannot fail: the header has no map with non-string keys.
     let header = serde_json::to_string(&BackupHeader::of(applied)).unwrap_or_default();
-    let version = match applied.state.level() {
-        ..=6 => LEVEL_6_VERSION,
-        7 => LEVEL_7_VERSION,
-        8 => LEVEL_8_VERSION,
-        9 => LEVEL_9_VERSION,
-        10.. => VERSION,
-    };
+    let version = level::release(applied.state.level()).backup;
     let head = format!("{MAGIC}{version}\n{header}\n").into_bytes();
     let records = applied.state.snapshot_records().map(|record| {
         let length = u32::try_from(record.len()).unwrap_or(u32::MAX).to_be_bytes();
@@ -209,7 +196,7 @@ fn decode(path: &Path, bytes: &[u8]) -> Result<Backup, BackupError> {
     let found: u32 = version
         .parse()
         .map_err(|_| damaged(format!("invalid version {version:?}")))?;
-    if !(LEVEL_6_VERSION..=VERSION).contains(&found) {
+    if !(level::release(level::OLDEST).backup..=VERSION).contains(&found) {
         return Err(BackupError::Newer { path: path(), found });
     }
     let (header, mut rest) = line(rest).ok_or_else(|| damaged("truncated header".to_owned()))?;
@@ -277,7 +264,7 @@ mod tests {
             metrics_url: String::new(),
             data_address: None,
             version: "0.1.0".to_owned(),
-            level: State::LEVEL,
+            level: level::CURRENT,
             witness: false,
         };
         state.apply(Proposal {

@@ -17,7 +17,7 @@
 //! | `transport` | peer RPC: HTTP/2 over mutual TLS |
 //! | `raft` | proposals, reads, leadership transfer and the state machine |
 //! | `membership` | join, removal, finalization and key rotation |
-//! | `backup` | backup, restore and recovery |
+//! | `backup` | backup, restore, recovery, and the migration of a cluster that is too old to be served |
 //! | `server` | one running member: its components, peer request handler and admin requests |
 //!
 //! # Code paths
@@ -29,7 +29,8 @@
 //! `guideway cluster finalize` checks that every member runs the new binary (`src/membership/finalize.rs`), and `Command::Finalize` raises
 //! the cluster level (`model/state/src/state/level.rs`). Logs, snapshots, backups and `identity.json` are then written in their new
 //! formats, and older peers are refused (`src/transport/level.rs`). Until then, `State::check_level` keeps commands of the new level out of
-//! the log.
+//! the log. Every node takes a snapshot after a `Finalize`. The leader of a cluster below the level of the last release saves a backup
+//! and finalizes by itself (`src/backup/migration.rs`).
 #![forbid(unsafe_code)]
 
 mod backup;
@@ -56,7 +57,7 @@ pub use crate::identity::credentials::{Credentials, CredentialsError, Names, Nod
 pub use crate::identity::encryption::Sealing;
 pub use crate::identity::summary::{IdentitySummary, identity_summary};
 pub use crate::membership::MembershipError;
-pub use crate::membership::finalize::{FinalizeError, Finalized};
+pub use crate::membership::finalize::{FinalizeError, FinalizeMode, Finalized};
 pub use crate::membership::join::{Founding, InitError, JoinError, Joining, authority, init, join};
 pub use crate::membership::key_rotation::{RotatedKeys, Rotation};
 pub use crate::membership::renewal::RotateError;

@@ -23,13 +23,14 @@ use guideway_state::state::Applied;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
+use crate::backup::migration;
 use crate::backup::recover::Recovery;
 use crate::config::Config;
 use crate::config::error::{StartError, is_unwritable};
 use crate::identity::credentials::{Credentials, CredentialsError, directory};
 use crate::identity::file::{self, Identity};
 use crate::membership;
-use crate::membership::finalize::{FinalizeError, Finalized};
+use crate::membership::finalize::{FinalizeError, FinalizeMode, Finalized};
 use crate::membership::key_rotation::ClusterKeyRotator;
 use crate::membership::renewal::{NodeKeyRotator, RotateError};
 use crate::membership::{
@@ -306,13 +307,12 @@ impl Consensus {
             .map(drop)
     }
 
-    /// Raises the cluster level to this binary's, after which no node can go back to an older one. A dry run only
-    /// checks.
+    /// Raises the cluster level to this binary's, after which no node can go back to an older one.
     ///
     /// # Errors
-    /// Some member is down or runs an older binary, or there is no quorum.
-    pub async fn finalize(&self, dry_run: bool) -> Result<Finalized, FinalizeError> {
-        finalize::finalize(&self.node.context, &self.node.components.proposer, dry_run)
+    /// Some member is down or runs an older binary, there is no quorum, or changes of behaviour are not accepted.
+    pub async fn finalize(&self, mode: FinalizeMode) -> Result<Finalized, FinalizeError> {
+        finalize::finalize(&self.node.context, &self.node.components.proposer, mode)
             .await
             .map(|(finalized, _)| finalized)
     }
@@ -418,6 +418,7 @@ impl Components {
             "time recovery",
             time_recovery::run(context.clone(), self.proposer.clone()),
         );
+        tasks.spawn("migration", migration::run(context.clone(), self.proposer.clone()));
         tasks.spawn("format version", finalize::mark_data_directory(context.clone()));
         tasks.spawn("compaction", compaction::run(context.clone(), pressure.clone()));
         tasks.spawn("snapshots", registration::snapshots(context.clone(), pressure));

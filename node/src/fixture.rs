@@ -1,6 +1,7 @@
 //! Builds replicated states for unit tests by applying commands.
 
 use guideway_plan::node::{Incarnation, NodeId, NodeInfo};
+use guideway_resources::level;
 use guideway_resources::meta::{Uid, UnixMillis};
 use guideway_resources::object::FieldValidation;
 use guideway_resources::{Kind, Object};
@@ -18,7 +19,7 @@ pub(crate) fn facts(name: &str) -> NodeInfo {
         metrics_url: String::new(),
         data_address: None,
         version: "0.1.0".to_owned(),
-        level: State::LEVEL,
+        level: level::CURRENT,
         witness: false,
     }
 }

@@ -1,7 +1,8 @@
 //! The startup and shutdown of a node.
 //!
 //! Startup order: metrics, consensus, catching up with the committed log, the API's port, the data path, floating
-//! addresses and the first plan, the controllers, and the API. No client listener opens before the catch-up ends.
+//! addresses and the first plan, the controllers, and the API. No client listener opens before the catch-up ends,
+//! or while the cluster's level is too old to be served.
 //!
 //! Tasks run in two groups, each with a stop signal. The workers are the controllers and, after a stale start, the task
 //! that waits for a leader. The servers are the API, the metrics server and the kernel forwarding tasks. They stop

@@ -49,7 +49,7 @@ use crate::data_path::ChallengeState;
 pub(crate) enum RpcRequest {
     /// A page of its sessions.
     Sessions(SessionQuery),
-    /// The same by age or idle time, from cluster level 9.
+    /// The same by age or idle time.
     TimedSessions(SessionQuery),
     /// Session open and close events.
     SessionEvents(SessionEventQuery),
@@ -173,7 +173,7 @@ pub(crate) async fn offer(consensus: &Consensus, query: Query) -> Option<Offer> 
     }
 }
 
-/// `None` if the peer does not respond. One that is starting, or of an older version, offers no address.
+/// `None` if the peer does not respond. One that is starting offers no address.
 pub(crate) async fn direct_offer(consensus: &Consensus, peer: NodeId) -> Option<Offer> {
     let response = consensus
         .call_peer(peer, encode(&RpcRequest::AddressFaults), QUERY_INTERVAL)

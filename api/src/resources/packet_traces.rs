@@ -97,10 +97,7 @@ fn status(state: &State, mut responses: BTreeMap<NodeId, TraceResponse>, mut cur
                 }
             }
             Some(TraceResponse::Refused(refusal)) => problem(NodeState::Refused, &format!("not traced: {refusal}")),
-            Some(TraceResponse::Unavailable) => problem(
-                NodeState::Unavailable,
-                "not traced: it is starting, or runs an older version",
-            ),
+            Some(TraceResponse::Unavailable) => problem(NodeState::Unavailable, "not traced: it is starting"),
             None if record.live => problem(NodeState::Unresponsive, "no response; its events are missing or late"),
             None => problem(NodeState::Down, "not traced: it is down"),
         };

@@ -13,7 +13,7 @@ use axum::body::Body;
 use axum::http::Response;
 use guideway_resources::validation::{Cause, CauseReason};
 use guideway_resources::{Object, ObjectKey};
-use guideway_state::{Command, Refusal, State};
+use guideway_state::{Command, State};
 use serde_json::Value;
 
 use self::plan::{Plan, Request, Step};
@@ -22,7 +22,6 @@ use crate::catalog::{Resource, Verb};
 use crate::context::Server;
 use crate::http::blocking::blocking;
 use crate::http::body::Payload;
-use crate::http::errors::refused;
 use crate::http::query::{Freshness, WriteParameters};
 use crate::http::status::Status;
 use crate::request::target::Target;
@@ -43,10 +42,6 @@ pub(crate) async fn create(
     let request = read(&received.body["spec"]).map_err(|cause| received.invalid(vec![cause]))?;
     for _ in 0..MAX_ATTEMPTS {
         let state = server.state(Freshness::Linearizable).await?;
-        if state.level() < State::HISTORY {
-            let (needed, level) = (State::HISTORY, state.level());
-            return Err(refused(Refusal::LevelTooLow { needed, level }));
-        }
         let planned = {
             let (state, target, name) = (Arc::clone(&state), target.clone(), received.name.clone());
             let cluster = Arc::clone(&server.cluster);

@@ -184,7 +184,7 @@ pub(crate) async fn submit(
     let mut slot = server.admit_audited(&target.caller).await?;
     let planned = Planned::of(&command, &server.cluster.watch().borrow().state);
     slot.begin(&target.caller, [planned.pending_record(target)]);
-    let command = authored(server, &target.caller, command, None, safeguards);
+    let command = authored(&target.caller, command, None, safeguards);
     let committed = server.cluster.propose(command).await;
     let result = match committed {
         Ok(committed) => object_of(committed.outcome).map(|object| (object, committed.index)),
@@ -222,36 +222,25 @@ fn written_object(command: &Command) -> Option<&Object> {
     }
 }
 
-/// A write with its author, so that it is recorded as a revision; unchanged at a cluster level without a history.
-pub(crate) fn authored(
-    server: &Server,
-    caller: &Caller,
-    command: Command,
-    rollback_to: Option<u64>,
-    safeguards: Safeguards,
-) -> Command {
-    let level = server.cluster.watch().borrow().state.level();
+/// A write with its author, so that it is recorded as a revision.
+pub(crate) fn authored(caller: &Caller, command: Command, rollback_to: Option<u64>, safeguards: Safeguards) -> Command {
     let author = Author {
         user: caller.user.name.clone(),
         impersonator: caller.impersonator.clone(),
     };
-    // At a lower level the leader refuses a deadline, and removed frontends go unreported.
-    if safeguards.confirm_within_ms.is_some() || (!safeguards.removed.is_empty() && level >= State::CONFIRMATIONS) {
-        let command = Box::new(command);
+    let command = Box::new(command);
+    if safeguards.confirm_within_ms.is_some() || !safeguards.removed.is_empty() {
         Command::Provisional {
             author,
             safeguards,
             command,
         }
-    } else if level >= State::HISTORY {
-        let command = Box::new(command);
+    } else {
         Command::Authored {
             author,
             rollback_to,
             command,
         }
-    } else {
-        command
     }
 }
 

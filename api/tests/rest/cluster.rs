@@ -22,6 +22,7 @@ use guideway_plan::node::{NodeInfo, NodeStats, Role};
 use guideway_plan::session::{Sampling, SessionDetail, SessionFilter, SessionId, SessionQuery, WatchCursors};
 use guideway_plan::traffic::ClosedQuery;
 use guideway_plan::{Incarnation, NodeId, Plan};
+use guideway_resources::level;
 use guideway_resources::meta::{Uid, UnixMillis};
 use guideway_resources::object::FieldValidation;
 use guideway_resources::sealing::{Sealer, SealerError};
@@ -179,7 +180,7 @@ fn facts(name: &str) -> NodeInfo {
         metrics_url: "http://127.0.0.1:7002/metrics".to_owned(),
         data_address: Some([127, 0, 0, 1].into()),
         version: "0.1.0".to_owned(),
-        level: State::LEVEL,
+        level: level::CURRENT,
         witness: false,
     }
 }

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use guideway_plan::node::{BindAddress, NodeInfo, Protocol, SocketKey};
+use guideway_resources::level;
 use guideway_resources::meta::Uid;
 use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_state::Command;
 use guideway_state::command::Part;
-use guideway_state::{Command, State};
 use serde_json::{Value, json};
 
 use crate::action::NODES;
@@ -45,7 +46,7 @@ pub(crate) fn facts(number: usize) -> NodeInfo {
         metrics_url: String::new(),
         data_address: None,
         version: String::new(),
-        level: State::LEVEL,
+        level: level::CURRENT,
         witness: false,
     }
 }

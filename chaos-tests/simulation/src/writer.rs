@@ -15,8 +15,9 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Instant;
 
+use guideway_resources::level;
+use guideway_state::Command;
 use guideway_state::command::SwitchoverStep;
-use guideway_state::{Command, State};
 
 use self::address::Clients;
 use self::config::Config;
@@ -60,7 +61,7 @@ impl Settings {
     /// The product, on clocks whose rates differ by just under a tenth.
     pub const PRODUCT: Settings = Settings {
         drift: 45,
-        level: State::LEVEL,
+        level: level::CURRENT,
         without: None,
     };
 }

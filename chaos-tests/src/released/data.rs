@@ -74,6 +74,33 @@ pub fn objects(api: &Api) -> Vec<Value> {
     objects
 }
 
+/// Whether the cluster has created an object itself. A new level may add built-in roles, and rules to the existing ones.
+pub fn is_built_in(object: &Value) -> bool {
+    !object["metadata"]["labels"]["guideway.dev/built-in"].is_null()
+}
+
+/// Of the objects that are compared, a node must have exactly the expected ones, as they were written.
+pub fn assert_objects(api: &Api, expected: &[Value], is_compared: impl Fn(&Value) -> bool) {
+    let found = objects(api);
+    for object in expected.iter().filter(|object| is_compared(object)) {
+        let stored = found
+            .iter()
+            .find(|stored| stored["metadata"]["uid"] == object["metadata"]["uid"]);
+        let stored = stored.unwrap_or_else(|| panic!("gone: {object}"));
+        assert_eq!(written_part(stored), written_part(object));
+    }
+    let count = |objects: &[Value]| objects.iter().filter(|object| is_compared(object)).count();
+    assert_eq!(count(&found), count(expected));
+}
+
+/// Without the status, which names the node's address; the comparison of backups covers it.
+fn written_part(object: &Value) -> Value {
+    let mut object = object.clone();
+    object["status"] = Value::Null;
+    object["metadata"]["resourceVersion"] = Value::Null;
+    object
+}
+
 /// Number, time and author of every revision.
 pub fn revisions(api: &Api) -> Vec<String> {
     let listed = api.list("/apis/guideway.dev/v1alpha1/revisions", 500).expect("a list");

@@ -2,8 +2,6 @@
 //!
 //! Each step first moves the listeners' addresses to the node that it affects. The other nodes keep their proxied connections,
 //! whose packets then take the second chance through that node.
-//!
-//! Where the kernel rejects the previous release's BPF program, the cluster only proxies until it is finalized, as those of users do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -12,19 +10,17 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use rustix::process::Signal;
-use serde_json::{Value, json};
 
 use super::{check_equal_states, check_writes, write};
 use crate::chaos::oracle::agreement;
 use crate::lab::load::Load;
-use crate::lab::profile::Profile;
 use crate::lab::route::{Mode, Route};
 use crate::lab::site::{FAMILIES, IPV4, Site, Topology};
 use crate::lab::{NODES, OUTSIDE, Setup, others};
 use crate::wait::{self, StopOnDrop};
 use crate::workload::clients::{self, Connection};
 use crate::workload::servers::SMALL;
-use crate::{binary, in_place, manifest, process, program};
+use crate::{in_place, process};
 
 /// Far longer than a failover and the retransmission backoff that follows it.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -37,17 +33,12 @@ const FORWARDED: usize = 12;
 /// The last bytes of the clients with affinity.
 const AFFINITY_CLIENTS: [u8; 4] = [60, 61, 62, 63];
 
-/// The verifier's message for the program of 0.2.0, which has a call chain of nine frames.
-const TOO_DEEP: &str = "the call stack of 8 frames is too deep";
-
 const RECORDS: &str = "guideway_forwarding_records_total";
 const CLUSTER_LEVEL: &str = "guideway_consensus_cluster_level";
 
 /// Three nodes and their clients. Every method panics if a connection or an acknowledged write is lost, or a client with affinity moves.
 #[derive(Debug)]
 pub struct MixedCluster {
-    /// Whether every node has a BPF program. Without one, it neither forwards nor gives second chances.
-    has_programs: bool,
     forwarded: Load,
     /// By the node that has their sockets.
     proxied: BTreeMap<u8, Load>,
@@ -68,7 +59,7 @@ pub struct MixedCluster {
 impl MixedCluster {
     /// Starts the nodes with [`binary::guideway`], and opens connections through each.
     pub fn start() -> MixedCluster {
-        let (site, has_programs) = start_site();
+        let site = Site::start_with(Topology::Layer2, &Setup::Plain, &Site::layout());
         let routes = |mode| ["TCP", "UDP"].map(|protocol| Route::new(&site, protocol, mode));
         let forwarded_routes: Vec<Route> = Mode::FORWARDED.into_iter().flat_map(routes).collect();
         let [proxied_tcp, proxied_udp] = routes(Mode::Proxy);
@@ -81,7 +72,6 @@ impl MixedCluster {
             (site.lab).must(OUTSIDE, &format!("ip addr add {}/32 dev eth0", site.lab.v4(client)));
         }
         let mut cluster = MixedCluster {
-            has_programs,
             forwarded: Load::new(TIMEOUT),
             proxied: BTreeMap::new(),
             forwarded_routes,
@@ -98,11 +88,6 @@ impl MixedCluster {
         cluster.serve_routes();
         NODES.into_iter().for_each(|node| cluster.open_through(node));
         cluster
-    }
-
-    /// Whether the routes in modes NAT and DirectReturn are in use yet.
-    pub fn forwards(&self) -> bool {
-        self.has_programs
     }
 
     /// Replaces a node's binary in place, under writes. No address may move.
@@ -155,7 +140,7 @@ impl MixedCluster {
 
         self.site.lab.power_on_with(node, &binary);
         self.pids.insert(node, self.site.lab.process(node).pid());
-        self.wait_for_members();
+        self.site.wait_for_members();
         // The node has all flows from its peers' snapshots, and now has to forward them.
         self.open_through(node);
         assert_eq!(self.binary(node), binary);
@@ -177,10 +162,6 @@ impl MixedCluster {
         assert!(output.starts_with(&expected), "{output}");
         self.site.wait_sample(&NODES, CLUSTER_LEVEL, &[], 3.0 * to);
         self.assert_progress("after finalizing");
-        if !self.has_programs {
-            self.has_programs = true;
-            self.serve_routes();
-        }
         NODES.into_iter().for_each(|node| self.open_through(node));
         output
     }
@@ -213,39 +194,18 @@ impl MixedCluster {
         std::fs::read_link(format!("/proc/{}/exe", self.pids[&node])).expect("a running node")
     }
 
-    fn can_serve(&self, route: &Route) -> bool {
-        self.has_programs || route.mode == Mode::Proxy
-    }
-
     fn serve_routes(&self) {
         let all =
             (self.forwarded_routes.iter().chain(&self.affinity_routes)).chain([&self.proxied_tcp, &self.proxied_udp]);
-        let routes: Vec<&Route> = all.filter(|route| self.can_serve(route)).collect();
+        let routes: Vec<&Route> = all.collect();
         routes.iter().for_each(|route| route.apply(&self.site));
-        self.wait_for_members();
+        self.site.wait_for_members();
         routes.iter().for_each(|route| route.serve(&self.site));
-    }
-
-    /// A node without a program takes no NAT source address.
-    fn wait_for_members(&self) {
-        if self.has_programs {
-            return self.site.wait_for_members();
-        }
-        for address in self.site.addresses {
-            self.site.lab.settled(address);
-        }
     }
 
     /// Moves the addresses to a node and opens connections.
     fn open_through(&mut self, node: u8) {
-        if self.has_programs {
-            self.forward_through(node);
-        } else {
-            // Without a second chance, the move would reset them.
-            let loads = others(node).into_iter().filter_map(|other| self.proxied.remove(&other));
-            loads.for_each(Load::finish);
-            self.site.gather_on(node);
-        }
+        self.forward_through(node);
         self.proxied.entry(node).or_insert_with(|| {
             let mut load = Load::new(TIMEOUT);
             load.add(std::slice::from_ref(&self.proxied_tcp), PROXIED);
@@ -277,8 +237,7 @@ impl MixedCluster {
     }
 
     fn assert_affinity(&mut self, node: u8) {
-        let served = Vec::from_iter(self.affinity_routes.iter().filter(|route| self.can_serve(route)));
-        for route in served {
+        for route in &self.affinity_routes {
             // Round robin would repeat its choices if the clients always came in one order.
             for client in AFFINITY_CLIENTS
                 .into_iter()
@@ -296,13 +255,7 @@ impl MixedCluster {
                 );
             }
         }
-        // 0.2.0 pins only the proxy's clients; it keeps those of the kernel in the flow table.
-        let routes = if self.site.sample(&[node], CLUSTER_LEVEL, &[]) < 8.0 {
-            1
-        } else {
-            self.affinity_routes.len()
-        };
-        let pins = (NODES.len() * routes * AFFINITY_CLIENTS.len()) as f64;
+        let pins = (NODES.len() * self.affinity_routes.len() * AFFINITY_CLIENTS.len()) as f64;
         self.site.wait_sample(&NODES, "guideway_node_pins", &[], pins);
     }
 
@@ -335,37 +288,6 @@ impl MixedCluster {
         check_writes(&apis, &self.acknowledged);
         check_equal_states(&apis);
     }
-}
-
-/// With the default host profile, if the previous release supports it. Also returns whether the kernel accepts that release's program.
-fn start_site() -> (Site, bool) {
-    let version = program::must(program::command(&binary::guideway().to_string_lossy()).arg("--version"));
-    let mut layout = Site::layout();
-    if !version.split_whitespace().any(|word| word == "0.2.0") {
-        let site = Site::start_with(Topology::Layer2, &Setup::Plain, &layout);
-        // Unless the pool names its interface, 0.3.0 and 0.4.0 look for two neighbouring addresses on that of the default route. A node
-        // that stands in for a lost one for some seconds then takes itself for isolated, and gives up its addresses.
-        apply_sources(&site, json!({"purpose": "Source", "interface": "eth0"}));
-        return (site, true);
-    }
-    // 0.2.0 works neither beside a VPN's marks nor beside a TCX program.
-    layout.profile = Profile::of([]);
-    let site = Site::start_without_sources(Topology::Layer2, &Setup::Plain, &layout);
-    // br_netfilter drops the replication records of 0.2.0, whose pending checksum points behind the datagram.
-    let disable = "f=/proc/sys/net/bridge/bridge-nf-call-iptables; [ ! -w $f ] || echo 0 >$f";
-    site.lab.boxes().on_switch(disable);
-    apply_sources(&site, json!({"purpose": "Source"}));
-    let is_loaded = wait::until("the verifier accepts or rejects the program", || {
-        let is_loaded = site.sources().all(|address| !site.lab.holders(address).is_empty());
-        let is_decided = is_loaded || site.lab.output().contains(TOO_DEEP);
-        (is_decided.then_some(is_loaded)).ok_or("a source address has no owner".to_owned())
-    });
-    (site, is_loaded)
-}
-
-fn apply_sources(site: &Site, fields: Value) {
-    let addresses: Vec<String> = site.sources().map(|address| address.to_string()).collect();
-    (site.lab.api(1)).apply(&manifest::address_pool("sources", &addresses, fields));
 }
 
 fn wait_for_exit(pid: u32) {

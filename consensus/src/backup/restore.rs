@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use guideway_plan::NodeId;
 use guideway_plan::digest::Digest;
 use guideway_plan::node::NodeInfo;
+use guideway_resources::level;
 use guideway_resources::meta::UnixMillis;
 use guideway_state::cluster_keys::{ClusterKeys, KeyIds, RotationPhase};
 use guideway_state::{Command, Outcome, Proposal, Refusal, State};
@@ -75,7 +76,7 @@ impl From<CredentialsError> for RestoreError {
 }
 
 /// Restores a backup into an empty directory. The node gets the next ID, the old members are removed, and join tokens
-/// are revoked. With a saved identity, existing certificates and kubeconfigs stay valid.
+/// are revoked. A backup below the level of the last release is finalized at that level. With a saved identity, existing certificates and kubeconfigs stay valid.
 ///
 /// # Errors
 /// The directory holds a node or cannot be written, or the identity does not fit the backup.
@@ -161,7 +162,7 @@ fn end_rotation(keys: Keyring, state: &State) -> (Keyring, Option<ClusterKeys>) 
     found.unwrap_or((keys, None))
 }
 
-/// The state with the new node as its only member.
+/// The state with the new node as its only member, at a level that is served.
 fn replace_members(
     mut state: State,
     facts: &NodeInfo,
@@ -173,6 +174,10 @@ fn replace_members(
         Outcome::Refused(refusal) => Err(RestoreError::Refused(Box::new(refusal))),
         outcome => Ok(outcome),
     };
+    let level = level::PREVIOUS;
+    if state.level() < level {
+        apply(&mut state, Command::Finalize { level })?;
+    }
     let tokens: Vec<String> = state.join_tokens().map(|(id, _)| id.to_owned()).collect();
     for id in tokens {
         apply(&mut state, Command::RevokeJoinToken { id })?;

@@ -5,23 +5,16 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use guideway_plan::NodeId;
+use guideway_resources::level;
 use serde::{Deserialize, Serialize};
 
 /// Name of the file in the data directory.
 pub(crate) const FILE: &str = "identity.json";
 
-/// The version at cluster level 6.
-const LEVEL_6_VERSION: u32 = 1;
-
-/// The version at cluster level 7.
-const LEVEL_7_VERSION: u32 = 2;
-/// The version at cluster level 8.
-const LEVEL_8_VERSION: u32 = 3;
-/// The version at cluster level 9.
-const LEVEL_9_VERSION: u32 = 4;
+const OLDEST_VERSION: u32 = level::release(level::OLDEST).identity;
 
 /// The version at the newest level. The number stops older binaries.
-const VERSION: u32 = 5;
+const VERSION: u32 = level::release(level::CURRENT).identity;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
@@ -43,7 +36,7 @@ impl Identity {
     /// A node that has never started.
     pub(crate) fn new(node: NodeId, cluster: String, name: String) -> Identity {
         Identity {
-            version: LEVEL_6_VERSION,
+            version: level::release(level::PREVIOUS).identity,
             node,
             cluster,
             name,
@@ -54,13 +47,7 @@ impl Identity {
 
     /// Raises the version to that of a cluster level; returns whether it changed.
     pub(crate) fn raise_to(&mut self, level: u32) -> bool {
-        let version = match level {
-            ..=6 => LEVEL_6_VERSION,
-            7 => LEVEL_7_VERSION,
-            8 => LEVEL_8_VERSION,
-            9 => LEVEL_9_VERSION,
-            10.. => VERSION,
-        };
+        let version = level::release(level).identity;
         let is_outdated = self.version < version;
         if is_outdated {
             self.version = version;
@@ -76,7 +63,7 @@ impl Identity {
             Err(error) => return Err(error),
         };
         let identity: Identity = serde_json::from_slice(&bytes)?;
-        if !(LEVEL_6_VERSION..=VERSION).contains(&identity.version) {
+        if !(OLDEST_VERSION..=VERSION).contains(&identity.version) {
             let problem = format!(
                 "the file has format version {}, this binary reads up to version {VERSION}: run the binary that wrote it, or a newer one",
                 identity.version

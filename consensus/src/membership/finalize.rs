@@ -8,7 +8,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use guideway_plan::NodeId;
 use guideway_plan::member::NodeRecord;
-use guideway_state::{Command, Outcome, Refusal, State};
+use guideway_resources::level;
+use guideway_state::level_changes::{LevelChange, level_changes};
+use guideway_state::{Command, Outcome, Refusal};
 use serde::{Deserialize, Serialize};
 
 use crate::identity::file::Identity;
@@ -24,12 +26,48 @@ const PING_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The cluster levels before and after finalizing; equal if there was nothing to do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finalized {
     /// The level before.
     pub from: u32,
     /// The level after, or the one that a dry run would reach.
     pub to: u32,
+    /// The changes of behaviour that come with that level. The last release does not send them.
+    #[serde(default)]
+    pub changes: Vec<LevelChange>,
+}
+
+/// How far a request to finalize goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Option<bool>", into = "Option<bool>")]
+pub enum FinalizeMode {
+    /// Only checks the members, and lists the changes of behaviour.
+    DryRun,
+    /// Raises the level, unless that changes the behaviour of a listener or route.
+    RefuseChanges,
+    /// Raises the level in any case.
+    AcceptChanges,
+}
+
+/// A command and a node of the last release exchange only whether it is a dry run.
+impl From<FinalizeMode> for Option<bool> {
+    fn from(mode: FinalizeMode) -> Option<bool> {
+        match mode {
+            FinalizeMode::DryRun => Some(true),
+            FinalizeMode::RefuseChanges => Some(false),
+            FinalizeMode::AcceptChanges => None,
+        }
+    }
+}
+
+impl From<Option<bool>> for FinalizeMode {
+    fn from(is_dry_run: Option<bool>) -> FinalizeMode {
+        match is_dry_run {
+            Some(true) => FinalizeMode::DryRun,
+            Some(false) => FinalizeMode::RefuseChanges,
+            None => FinalizeMode::AcceptChanges,
+        }
+    }
 }
 
 /// Why an upgrade was not finalized.
@@ -48,6 +86,17 @@ pub enum FinalizeError {
         /// The name and state of each such member.
         members: Vec<String>,
     },
+    /// The level would change listeners or routes, and the operator has not accepted that; nothing was changed.
+    #[error(
+        "cluster level {level} changes the behaviour of these listeners and routes:\n{}Make these edits, or accept the changes with --accept-changes; nothing was changed",
+        String::from_iter(.changes.iter().map(|change| format!("{change}\n")))
+    )]
+    Changes {
+        /// The level that was requested.
+        level: u32,
+        /// Never empty.
+        changes: Vec<LevelChange>,
+    },
     /// The current members could not be read; nothing was changed.
     #[error(transparent)]
     Read(#[from] ReadError),
@@ -60,18 +109,23 @@ pub enum FinalizeError {
 pub(crate) async fn finalize(
     context: &Context,
     proposer: &Proposer,
-    dry_run: bool,
+    mode: FinalizeMode,
 ) -> Result<(Finalized, Option<u64>), FinalizeError> {
     let state = read::linearizable(context, context.request_timeout()).await?.state;
     let from = state.level();
-    let level = context.config.facts.level.min(State::LEVEL).max(from);
-    let finalized = Finalized { from, to: level };
+    let level = context.config.facts.level.min(level::CURRENT).max(from);
+    let changes = level_changes(&state, level);
+    let finalized = Finalized {
+        from,
+        to: level,
+        changes,
+    };
     if level == from {
         return Ok((finalized, None));
     }
     let not_ready = |members| FinalizeError::NotReady {
         level,
-        version: State::first_version_of(level).unwrap_or_default(),
+        version: level::release(level).version,
         members,
     };
     let checks = state
@@ -81,8 +135,13 @@ pub(crate) async fn finalize(
     if !members.is_empty() {
         return Err(not_ready(members));
     }
-    if dry_run {
-        return Ok((finalized, None));
+    match mode {
+        FinalizeMode::DryRun => return Ok((finalized, None)),
+        FinalizeMode::RefuseChanges if !finalized.changes.is_empty() => {
+            let changes = finalized.changes;
+            return Err(FinalizeError::Changes { level, changes });
+        }
+        FinalizeMode::RefuseChanges | FinalizeMode::AcceptChanges => {}
     }
     let committed = proposer.propose(&Command::Finalize { level }).await?;
     match committed.outcome {

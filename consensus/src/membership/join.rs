@@ -391,7 +391,7 @@ async fn request_join(member: &str, joining: &Joining, key: &Key) -> Result<Give
     let request = JoinRequest {
         facts: joining.facts.clone(),
         names: joining.names.clone(),
-        time: Some(clock::now()),
+        time: clock::now(),
     };
     let response = Peers::new(String::new(), Some(dialer))
         .checking(Levels::of_command(joining.facts.level))
@@ -482,10 +482,7 @@ fn store_admission(
     dir.write(directory::NODE_CERTIFICATE, &admission.certificate)?;
     dir.write_json(directory::MEMBERS, &admission.roster)?;
     let mut identity = Identity::new(admission.node, admission.cluster, facts.name);
-    if facts.witness {
-        identity.witness = true;
-        identity.raise_to(guideway_state::State::WITNESSES);
-    }
+    identity.witness = facts.witness;
     identity.write(data_dir).map_err(|source| JoinError::Io {
         path: data_dir.to_owned(),
         source,

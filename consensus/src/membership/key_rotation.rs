@@ -51,11 +51,6 @@ pub struct RotatedKeys {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RotateKeysError {
-    #[error(
-        "key rotation needs cluster level {} and the cluster is at level {level}; upgrade every node, then run `guideway cluster finalize`",
-        State::KEY_ROTATION
-    )]
-    Level { level: u32 },
     #[error("no key rotation is prepared; run the command with --prepare first, or without --finish")]
     NotPrepared,
     #[error("a member was removed after the new keys were generated, and may have them; start the rotation again")]
@@ -104,9 +99,6 @@ impl ClusterKeyRotator {
         let state = read::linearizable(&self.context, self.context.request_timeout())
             .await?
             .state;
-        if state.level() < State::KEY_ROTATION {
-            return Err(RotateKeysError::Level { level: state.level() });
-        }
         let record = match extent {
             Rotation::Finish => resume_step(&state)?,
             Rotation::Complete | Rotation::Prepare => self.first_step(&state, extent).await?,

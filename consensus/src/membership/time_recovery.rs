@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use guideway_resources::meta::Timestamp;
-use guideway_state::{Command, State};
+use guideway_state::Command;
 
 use crate::raft::context::Context;
 use crate::raft::propose::Proposer;
@@ -20,7 +20,7 @@ pub(crate) async fn run(context: Arc<Context>, proposer: Arc<Proposer>) {
     while !context.shutdown.pause(INTERVAL).await {
         let to = time::behind_state(&context).filter(|_| context.raft.leader() == Some(context.id()));
         let state = context.applied.current().state;
-        let Some(to) = to.filter(|_| state.level() >= State::TIME_RECOVERY) else {
+        let Some(to) = to else {
             since = None;
             continue;
         };

@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use guideway_plan::NodeId;
-use guideway_state::State;
 
 use crate::raft::context::Context;
 use crate::raft::{leader_contact, time};
@@ -72,13 +71,9 @@ pub(crate) fn own(context: &Context) -> Vec<HostFault> {
     if time::behind_state(context).is_some()
         && let Some(skew) = time::skew(context, state.time())
     {
-        let remedy = match state.level() < State::TIME_RECOVERY {
-            true => "upgrade every node and run `guideway cluster finalize`",
-            false => "the leader sets it back within a minute",
-        };
         let message = format!(
             "the cluster's time is {skew} the clocks, so Bans and joins may be refused and deadlines come late; if the clocks are wrong, \
-             {SYNCHRONIZE}, and if they are right, {remedy}"
+             {SYNCHRONIZE}, and if they are right, the leader sets it back within a minute"
         );
         faults.push(fault(
             "ClusterTimeAhead",

@@ -132,6 +132,7 @@ impl Group {
 
 #[cfg(test)]
 mod tests {
+    use guideway_resources::level;
     use std::sync::Arc;
 
     use guideway_plan::node::{Incarnation, NodeInfo};
@@ -150,7 +151,7 @@ mod tests {
             metrics_url: String::new(),
             data_address: None,
             version: String::new(),
-            level: State::LEVEL,
+            level: level::CURRENT,
             witness: false,
         }
     }

@@ -26,21 +26,16 @@ pub(crate) struct Pong {
     pub(crate) space: SpaceReport,
     /// Whether it is about to stop, so that leadership must not be handed to it.
     pub(crate) resigned: bool,
-    /// The latency of its log. Guideway 0.1.0 does not send it.
-    #[serde(default)]
+    /// The latency of its log.
     pub(crate) disk: DiskLatency,
     /// Why its Raft does not run, if it does not.
-    #[serde(default)]
     pub(crate) problem: Option<String>,
     /// The step of key rotation that its keyring follows; 0 if none.
-    #[serde(default)]
     pub(crate) key_step: u64,
-    /// Whether it has just heard from a leader. Releases before 0.4.0 do not send it.
-    #[serde(default)]
+    /// Whether it has just heard from a leader.
     pub(crate) has_leader: bool,
-    /// Its wall clock. Releases before 0.5.0 do not send it.
-    #[serde(default)]
-    pub(crate) time: Option<UnixMillis>,
+    /// Its wall clock.
+    pub(crate) time: UnixMillis,
 }
 
 /// A request to join the cluster.
@@ -50,9 +45,8 @@ pub(crate) struct JoinRequest {
     pub(crate) facts: NodeInfo,
     /// Subject alternative names of the node certificate, in addition to the node name and loopback.
     pub(crate) names: Names,
-    /// Its wall clock. Releases before 0.5.0 do not send it.
-    #[serde(default)]
-    pub(crate) time: Option<UnixMillis>,
+    /// Its wall clock.
+    pub(crate) time: UnixMillis,
 }
 
 /// The response to a local admin request: the result, or an error message.

@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use guideway_plan::NodeId;
+use guideway_resources::level;
 use guideway_resources::meta::UnixMillis;
-use guideway_state::{Command, Outcome, Proposal, State, wire};
+use guideway_state::{Command, Outcome, Proposal, wire};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use serde::{Deserialize, Serialize};
@@ -127,9 +128,7 @@ impl Proposer {
     pub(crate) fn time(&self) -> UnixMillis {
         let state = self.context.applied.current().state;
         // The state's time is about to be set back, and a later timestamp must not undo that.
-        if state.level() >= State::TIME_RECOVERY
-            && let Some(agreed) = time::behind_state(&self.context)
-        {
+        if let Some(agreed) = time::behind_state(&self.context) {
             return agreed;
         }
         self.clock
@@ -170,8 +169,8 @@ impl Proposer {
             let reply = match leader {
                 Some(leader) if leader == self.context.id() => self.propose_as_leader(command, deadline).await,
                 Some(leader) => {
-                    let bytes = encoded
-                        .get_or_insert_with(|| encode(State::OLDEST_LEVEL, UnixMillis::default(), command).into());
+                    let bytes =
+                        encoded.get_or_insert_with(|| encode(level::OLDEST, UnixMillis::default(), command).into());
                     fits(bytes)?;
                     self.forward(leader, bytes.clone(), deadline).await
                 }
@@ -273,7 +272,7 @@ impl Proposer {
 
     /// Forwards `command` to a specific member. Returns whether it was committed and not refused.
     pub(crate) async fn propose_through(&self, node: NodeId, command: &Command) -> bool {
-        let bytes: Bytes = encode(State::OLDEST_LEVEL, UnixMillis::default(), command).into();
+        let bytes: Bytes = encode(level::OLDEST, UnixMillis::default(), command).into();
         let deadline = Instant::now() + self.context.request_timeout();
         let reply = self.forward(node.0, bytes, deadline).await;
         matches!(reply, ProposeResponse::Committed(committed) if !matches!(committed.outcome, Outcome::Refused(_)))

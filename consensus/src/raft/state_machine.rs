@@ -53,6 +53,8 @@ pub(crate) struct StateMachine {
     published: Arc<watch::Sender<Applied>>,
     pressure: Arc<SnapshotPressure>,
     bytes_since_snapshot: u64,
+    /// Whether a `Finalize` was applied since the state was last published.
+    is_snapshot_due: bool,
     /// The state's revision in the last snapshot.
     snapshot_revision: u64,
     entries: Entries,
@@ -133,6 +135,7 @@ impl StateMachine {
             published,
             pressure,
             bytes_since_snapshot: 0,
+            is_snapshot_due: false,
             snapshot_revision: 0,
             entries: as_written(),
         }
@@ -194,7 +197,9 @@ impl StateMachine {
         };
         (self.pressure.changes).send_if_modified(|known| std::mem::replace(known, changes) != changes);
         let snapshot_bytes = self.snapshots.extent().map_or(0, |(_, bytes)| bytes);
-        if self.bytes_since_snapshot >= self.pressure.threshold(snapshot_bytes) {
+        if std::mem::take(&mut self.is_snapshot_due)
+            || self.bytes_since_snapshot >= self.pressure.threshold(snapshot_bytes)
+        {
             self.bytes_since_snapshot = 0;
             self.pressure.due.notify_one();
         }
@@ -227,7 +232,10 @@ impl RaftStateMachine<Types> for StateMachine {
         let mut since_publish = 0;
         while let Some(entry) = entries.next().await {
             let (entry, responder) = entry?;
+            let level = self.state.level();
             let outcome = self.apply_entry(entry).await?;
+            // With a snapshot, no later start replays the entries of the earlier level.
+            self.is_snapshot_due |= level > 0 && self.state.level() > level;
             answers.extend(responder.map(|responder| (responder, outcome)));
             since_publish += 1;
             if since_publish == APPLY_SLICE {

@@ -36,7 +36,7 @@ pub(crate) fn skew(context: &Context, time: UnixMillis) -> Option<String> {
 }
 
 fn read(context: &Context) -> Reading {
-    let peers = Vec::from_iter(context.timeouts.peers().values().filter_map(|peer| peer.time()));
+    let peers = Vec::from_iter(context.timeouts.peers().values().map(|peer| peer.time()));
     let samples = Samples {
         own: clock::now(),
         peers: &peers,

@@ -68,11 +68,8 @@ pub(crate) struct PeerLatency {
 
 impl PeerLatency {
     /// The estimate of the peer's current time.
-    pub(crate) fn time(&self) -> Option<UnixMillis> {
-        Some(after(
-            self.pong.time?,
-            self.answered.elapsed() + self.round_trips.median() / 2,
-        ))
+    pub(crate) fn time(&self) -> UnixMillis {
+        after(self.pong.time, self.answered.elapsed() + self.round_trips.median() / 2)
     }
 }
 

@@ -16,7 +16,7 @@ use hyper::StatusCode;
 use crate::backup::recover::Recovery;
 use crate::config::audit::WriteAuditRecord;
 use crate::membership;
-use crate::membership::finalize;
+use crate::membership::finalize::{self, FinalizeMode};
 use crate::membership::key_rotation::ClusterKeyRotator;
 use crate::membership::renewal::NodeKeyRotator;
 use crate::raft::context::Context;
@@ -83,14 +83,13 @@ impl Admin {
                 let work = async { stringify_error(self.recovery.recover().await.map(|loss| (loss, None))) };
                 Reply::json(&self.audited(caller, Act::Recover, work).await)
             }
-            Call::Finalize => match serde_json::from_slice::<bool>(&body) {
-                Ok(true) => Reply::json(
-                    &stringify_error(finalize::finalize(&self.context, &self.proposer, true).await)
+            Call::Finalize => match serde_json::from_slice(&body) {
+                Ok(mode @ FinalizeMode::DryRun) => Reply::json(
+                    &stringify_error(finalize::finalize(&self.context, &self.proposer, mode).await)
                         .map(|(finalized, _)| finalized),
                 ),
-                Ok(false) => {
-                    let work =
-                        async { stringify_error(finalize::finalize(&self.context, &self.proposer, false).await) };
+                Ok(mode) => {
+                    let work = async { stringify_error(finalize::finalize(&self.context, &self.proposer, mode).await) };
                     Reply::json(&self.audited(caller, Act::Finalize, work).await)
                 }
                 Err(error) => Reply::bad_request(error.to_string()),

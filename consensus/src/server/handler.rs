@@ -112,7 +112,7 @@ impl Handler {
     }
 
     async fn admit(&self, joiner: &Joiner, request: JoinRequest) -> (JoinResponse, Option<u64>) {
-        if let Some(skew) = request.time.and_then(|time| time::skew(&self.context, time)) {
+        if let Some(skew) = time::skew(&self.context, request.time) {
             let problem =
                 format!("the new node's clock is {skew} the cluster's; synchronize it with NTP, then try again");
             return (JoinResponse::Undecided(problem), None);
@@ -228,7 +228,7 @@ impl Service for Handler {
                 problem: self.context.raft.problem(),
                 key_step: self.cluster_keys.key_step(),
                 has_leader: leader_contact::has_recent_contact(&self.context),
-                time: Some(clock::now()),
+                time: clock::now(),
             }),
             Call::Stats => {
                 // They take longer with each endpoint, and are partly read from the disk.

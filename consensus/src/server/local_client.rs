@@ -15,7 +15,7 @@ use crate::backup::recover::Loss;
 use crate::identity::credentials::directory::{IdentityDirectory, NODE_CERTIFICATE};
 use crate::identity::credentials::{CredentialsError, certified};
 use crate::identity::file::Identity;
-use crate::membership::finalize::Finalized;
+use crate::membership::finalize::{FinalizeMode, Finalized};
 use crate::membership::key_rotation::{self, RotatedKeys, Rotation};
 use crate::raft::propose::{Committed, ProposeError, ProposeResponse};
 use crate::transport::{Call, CallError, Dialer, Peers, Target};
@@ -134,29 +134,19 @@ impl LocalClient {
         self.call(Call::Remove, &node).await
     }
 
-    /// Raises the cluster level to that of the node's binary. A dry run only checks.
+    /// Raises the cluster level to that of the node's binary.
     ///
     /// # Errors
-    /// The node is unreachable, some member is down or runs an older binary, or there is no quorum.
-    pub async fn finalize(&self, dry_run: bool) -> Result<Finalized, LocalClientError> {
-        match self
-            .peers
-            .call::<_, crate::raft::messages::AdminResult<_>>(&self.target, Call::Finalize, &dry_run, REQUEST_TIMEOUT)
-            .await
-        {
-            Ok(reply) => reply.map_err(LocalClientError::Failed),
-            Err(CallError::Refused { status: 404, .. }) => Err(LocalClientError::Failed(
-                "it still runs the previous binary; restart every node on the new one first".to_owned(),
-            )),
-            Err(error) => Err(self.unreachable(&error)),
-        }
+    /// The node is unreachable, some member is down or runs an older binary, there is no quorum, or changes of behaviour
+    /// are not accepted.
+    pub async fn finalize(&self, mode: FinalizeMode) -> Result<Finalized, LocalClientError> {
+        self.call(Call::Finalize, &mode).await
     }
 
     /// Rotates the cluster's CA and Secret encryption key, and waits until every live member has followed.
     ///
     /// # Errors
-    /// The node is unreachable, the cluster is not at the level for it, or the rotation has not ended in time and goes
-    /// on.
+    /// The node is unreachable, or the rotation has not ended in time and goes on.
     pub async fn rotate_keys(&self, extent: Rotation) -> Result<RotatedKeys, LocalClientError> {
         let timeout = 2 * key_rotation::TIMEOUT + REQUEST_TIMEOUT;
         match self
@@ -165,10 +155,6 @@ impl LocalClient {
             .await
         {
             Ok(reply) => reply.map_err(LocalClientError::Failed),
-            Err(CallError::Refused { status: 404, .. }) => Err(LocalClientError::Failed(
-                "it still runs the previous binary; upgrade every node and run `guideway cluster finalize` first"
-                    .to_owned(),
-            )),
             Err(error) => Err(self.unreachable(&error)),
         }
     }

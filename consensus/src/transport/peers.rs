@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use guideway_resources::level;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
@@ -117,7 +118,7 @@ impl Peers {
         Peers {
             cluster,
             dialer,
-            levels: Levels::of_command(guideway_state::State::LEVEL),
+            levels: Levels::of_command(level::CURRENT),
             runtime: Handle::try_current().ok(),
             links: Mutex::default(),
         }

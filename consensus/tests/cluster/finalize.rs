@@ -2,7 +2,7 @@
 //!
 //! A node stands for an older binary by announcing a lower level. `make test-upgrade` runs the real one.
 
-use guideway_consensus::{Finalized, JoinError, LocalClient, Rotation, Tuning};
+use guideway_consensus::{FinalizeMode, Finalized, JoinError, Tuning};
 use guideway_state::{Command, Outcome, Refusal};
 
 use crate::fixture::{Cluster, Member, eventually, facts, joining, write, written};
@@ -27,7 +27,7 @@ async fn restart_at(cluster: &mut Cluster, index: usize, level: u32) {
 
 async fn refusal(cluster: &Cluster) -> String {
     cluster.leader().await;
-    let finalized = cluster.members[0].node().finalize(false).await;
+    let finalized = cluster.members[0].node().finalize(FinalizeMode::RefuseChanges).await;
     finalized.expect_err("some member is not ready").to_string()
 }
 
@@ -49,84 +49,75 @@ fn backup_version(member: &Member) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn formats_change_only_after_finalize() {
-    let mut cluster = Cluster::start_at(6, 3, Tuning::default()).await;
-    restart_at(&mut cluster, 0, 7).await;
-    restart_at(&mut cluster, 1, 7).await;
+    let mut cluster = Cluster::start_at(10, 3, Tuning::default()).await;
+    restart_at(&mut cluster, 0, 11).await;
+    restart_at(&mut cluster, 1, 11).await;
     let message = refusal(&cluster).await;
     assert!(
-        message.contains("0.2.0 or newer") && message.contains("node-3 runs 0.0.0"),
+        message.contains("0.6.0 or newer") && message.contains("node-3 runs 0.0.0"),
         "{message}"
     );
 
     // An entry that the third node cannot decode must not reach its log, even as a refused one.
     let node = cluster.members[0].node();
-    let proposed = node.propose(Command::Finalize { level: 7 }).await.expect("an answer");
+    let proposed = node.propose(Command::Finalize { level: 11 }).await.expect("an answer");
     assert!(
         matches!(proposed.outcome, Outcome::Refused(Refusal::NodeTooOld { .. })),
         "{proposed:?}"
     );
 
-    restart_at(&mut cluster, 2, 7).await;
+    restart_at(&mut cluster, 2, 11).await;
     cluster.members[2].shut_down().await;
     let message = refusal(&cluster).await;
     assert!(message.contains("node-3 is down"), "{message}");
     cluster.members[2].start().await;
     let node = cluster.members[0].node();
-    eventually("a dry run passes", || async { node.finalize(true).await.is_ok() }).await;
-    for member in cluster.running() {
-        assert_eq!((member.state().level(), identity_version(member)), (6, 1));
-        assert_eq!(backup_version(member), "guideway-backup 1");
-    }
-
-    assert_eq!(node.finalize(false).await.expect("ready"), Finalized { from: 6, to: 7 });
-    assert_eq!(node.finalize(false).await.expect("done"), Finalized { from: 7, to: 7 });
-    eventually("every data directory is marked", || async {
-        cluster.running().all(|member| identity_version(member) == 2)
+    eventually("a dry run passes", || async {
+        node.finalize(FinalizeMode::DryRun).await.is_ok()
     })
     .await;
-    assert_eq!(backup_version(&cluster.members[2]), "guideway-backup 2");
+    for member in cluster.running() {
+        assert_eq!((member.state().level(), identity_version(member)), (10, 5));
+        assert_eq!(backup_version(member), "guideway-backup 5");
+    }
+
+    let raised_from = |from| Finalized {
+        from,
+        to: 11,
+        changes: Vec::new(),
+    };
+    assert_eq!(
+        node.finalize(FinalizeMode::RefuseChanges).await.expect("ready"),
+        raised_from(10)
+    );
+    assert_eq!(
+        node.finalize(FinalizeMode::RefuseChanges).await.expect("done"),
+        raised_from(11)
+    );
+    eventually("every data directory is marked", || async {
+        cluster.running().all(|member| identity_version(member) == 6)
+    })
+    .await;
+    assert_eq!(backup_version(&cluster.members[2]), "guideway-backup 6");
     node.propose(write("after", 1)).await.expect("committed");
-    restart_at(&mut cluster, 0, 7).await;
+    restart_at(&mut cluster, 0, 11).await;
     cluster.equal_states().await;
     assert_eq!(written(&cluster.members[0].state(), "after"), Some(1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_level_raises_the_format_versions() {
-    let mut cluster = Cluster::start_at(6, 1, Tuning::default()).await;
-    restart_at(&mut cluster, 0, 10).await;
-    let member = &cluster.members[0];
-    for (level, version) in [(7, 2), (8, 3), (9, 4)] {
-        let proposed = member.node().propose(Command::Finalize { level }).await;
-        assert_eq!(proposed.expect("committed").outcome, Outcome::Done);
-        eventually("the level is in force", || async {
-            (member.state().level(), identity_version(member)) == (level, version)
-        })
-        .await;
-        assert_eq!(backup_version(member), format!("guideway-backup {version}"));
-    }
-    let finalized = member.node().finalize(false).await.expect("ready");
-    assert_eq!(finalized, Finalized { from: 9, to: 10 });
-    eventually("the data directory is marked", || async {
-        identity_version(member) == 5
-    })
-    .await;
-    assert_eq!(backup_version(member), "guideway-backup 5");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn old_binary_join_reports_required_version() {
     let cluster = Cluster::start(1, Tuning::default()).await;
-    assert_eq!(identity_version(&cluster.members[0]), 5);
+    assert_eq!(identity_version(&cluster.members[0]), 6);
     let directory = tempfile::tempdir().expect("a directory");
     let mut old = facts("old", "127.0.0.1:1".parse().expect("an address"));
-    old.level = 6;
+    old.level = 10;
     let joined = guideway_consensus::join(directory.path(), joining(cluster.members[0].token().await, old)).await;
     let Err(JoinError::Unreachable { problem, .. }) = joined else {
         panic!("{joined:?}");
     };
     assert!(
-        problem.contains("upgrade that node to Guideway 0.5.0 or newer"),
+        problem.contains("upgrade that node to Guideway 0.6.0 or newer"),
         "{problem}"
     );
     assert_eq!(cluster.members[0].state().nodes().count(), 1);
@@ -137,7 +128,7 @@ async fn old_member_is_excluded_from_quorum() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let old = &mut cluster.members[2];
     old.shut_down().await;
-    old.facts.level = 6;
+    old.facts.level = 10;
     old.start().await;
     let id = old.id;
     eventually("it is marked down", || async {
@@ -147,18 +138,4 @@ async fn old_member_is_excluded_from_quorum() {
     cluster.members[1].shut_down().await;
     let proposed = cluster.members[0].node().propose(write("alone", 1)).await;
     assert!(proposed.is_err(), "{proposed:?}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn keys_are_rotated_only_after_finalizing() {
-    let mut cluster = Cluster::start_at(6, 1, Tuning::default()).await;
-    restart_at(&mut cluster, 0, 7).await;
-    let member = &cluster.members[0];
-    let command = LocalClient::new(&member.data_dir, member.node().peer_address()).expect("a node");
-    let refusal = command.rotate_keys(Rotation::Complete).await.expect_err("level 6");
-    assert!(refusal.to_string().contains("`guideway cluster finalize`"), "{refusal}");
-    assert!(!member.data_dir.join("identity/keyring.json").exists());
-    member.node().finalize(false).await.expect("finalized");
-    let rotated = command.rotate_keys(Rotation::Complete).await.expect("level 7");
-    assert_eq!(member.state().sealing_key(), Some(rotated.keys.sealing.as_str()));
 }

@@ -14,6 +14,7 @@ use guideway_consensus::{Config, Consensus, Founding, InitError, Joining, Names,
 use guideway_identity::JoinToken;
 use guideway_plan::NodeId;
 use guideway_plan::node::{Incarnation, NodeInfo, NodeStats};
+use guideway_resources::level;
 use guideway_resources::meta::{ObjectMeta, Uid};
 use guideway_resources::resource::Namespace;
 use guideway_resources::{Kind, Object, ObjectKey};
@@ -117,7 +118,7 @@ impl Member {
 impl Cluster {
     /// `count` voters.
     pub(crate) async fn start(count: usize, tuning: Tuning) -> Cluster {
-        Cluster::start_at(State::LEVEL, count, tuning).await
+        Cluster::start_at(level::CURRENT, count, tuning).await
     }
 
     /// `count` voters whose binaries support this cluster level.
@@ -322,7 +323,7 @@ pub(crate) fn facts(name: &str, peer_address: SocketAddr) -> NodeInfo {
         metrics_url: String::new(),
         data_address: None,
         version: "0.0.0".to_owned(),
-        level: State::LEVEL,
+        level: level::CURRENT,
         witness: false,
     }
 }

@@ -6,7 +6,8 @@ use std::os::unix::fs::PermissionsExt;
 use guideway_consensus::{Config, Consensus, InitError, LeaderContact, Names, StartError, Tuning};
 use guideway_plan::NodeId;
 use guideway_plan::node::{Incarnation, NodeStats};
-use guideway_state::{Command, Refusal, State};
+use guideway_resources::level;
+use guideway_state::{Command, Refusal};
 
 use crate::fixture::{Cluster, eventually, facts, founding, init};
 
@@ -49,7 +50,7 @@ async fn empty_directory_fails_to_start() {
 async fn init_rejects_unsupported_level() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut old = facts("node-1", loopback());
-    old.level = State::OLDEST_LEVEL - 1;
+    old.level = level::OLDEST - 1;
     match init(directory.path(), &old).await {
         Err(InitError::Refused(refusal)) => {
             assert!(matches!(*refusal, Refusal::NodeTooOld { needed: 6, .. }), "{refusal:?}");

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::ensure;
+use guideway_resources::level;
 use guideway_consensus::{Config, Consensus, Founding, Joining, Names, Tuning};
 use guideway_identity::JoinToken;
 use guideway_state::{Command, State};
@@ -278,7 +279,7 @@ impl Member {
             metrics_url: String::new(),
             data_address: None,
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            level: State::LEVEL,
+            level: level::CURRENT,
             witness: false,
         }
     }

@@ -94,7 +94,7 @@ struct port_span {
 };
 
 enum listener_flag { SAME_PORT = 1, DROP_REFUSED = 2, HAS_PINS = 4, HAS_PROXIED = 8, ANY_PORT = 16, UNBOUND = 32, PRESERVES_CLIENT = 64 };
-enum { HAS_ACTIVE_CHECK = 128, KERNEL_ONLY = 256, ENTRY_BEFORE_PIN = 512, WAITS_AT_LIMIT = 1024 };
+enum { HAS_ACTIVE_CHECK = 128, KERNEL_ONLY = 256, WAITS_AT_LIMIT = 1024 };
 enum algorithm { MAGLEV, ROUND_ROBIN, LEAST_CONNECTIONS };
 
 struct listener {
@@ -209,7 +209,7 @@ struct route_key {
 };
 
 enum config_flag { HAS_ROUTES = 1, SHARES_SOURCES = 2, HAS_COOKIES = 4, ODD_EPOCH = 8, HAS_RETURN_PATHS = 16, HAS_HANDOVERS = 64 };
-enum { SPREADS_RECORDS = 32, HAS_CLUSTER_LIMITS = 128, SHARES_PATH_MTUS = 256 };
+enum { HAS_CLUSTER_LIMITS = 128 };
 
 struct config {
 	u64 index_key[10], lease_until, seed[2], record_key[2];

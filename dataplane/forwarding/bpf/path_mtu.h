@@ -58,17 +58,12 @@ GLOBAL int learn_path_mtu(struct __sk_buff *skb, u32 slot)
 	const struct flow *f = element(&flows, slot);
 	if (!f || f->mapping.mode != MODE_NAT)
 		return 0;
-	/* Replies may pass a peer that would not understand the record. */
-	volatile u64 is_shared = config.flags & SHARES_PATH_MTUS;
-	if (!is_shared && !sees_replies(f))
-		return 0;
 	if (is_forged(skb, s, f))
 		return 1;
 	s->mapping = (struct mapping){ .mode = MODE_PATH_MTU, .initial = s->packet.mtu };
 	s->mapping.client = s->packet.tuple;
 	store_path_mtu();
-	if (is_shared)
-		replicate(skb);
+	replicate(skb);
 	return 1;
 }
 

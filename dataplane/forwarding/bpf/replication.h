@@ -106,9 +106,8 @@ INLINE int transmit_record(struct __sk_buff *skb, struct scratch *s, const struc
 		__builtin_memcpy(&words[6], &s->peer.address, 16);
 	}
 	store_bytes(skb, ETH_HLEN, words, header, 0);
-	s->buffer.shorts[0] = s->buffer.shorts[1] = c->port;
-	if (c->flags & SPREADS_RECORDS)
-		s->buffer.shorts[0] = swap16(FIRST_RECORD_PORT + (index_key(c, &s->record.mapping.client) >> 56));
+	s->buffer.shorts[0] = swap16(FIRST_RECORD_PORT + (index_key(c, &s->record.mapping.client) >> 56));
+	s->buffer.shorts[1] = c->port;
 	words[1] = swap32(datagram << 16);
 	if (store_bytes(skb, ETH_HLEN + header, words, 8, 0) || store_bytes(skb, ETH_HLEN + header + 8, &s->record, sizeof(s->record), 0))
 		return TC_ACT_SHOT;

@@ -237,8 +237,6 @@ GLOBAL int follow_affinity(void)
 	SCRATCH(PACKET, 0);
 	if (!(s->listener.flags & HAS_PINS))
 		return 0;
-	if (s->listener.flags & ENTRY_BEFORE_PIN && load_affinity_entry() && try_pinned())
-		return 1;
 	selection_key(&s->wanted, &s->listener, &s->mapping.client, s->listener.scope);
 	const struct key *pin = map_lookup(&pins, &s->wanted);
 	if (pin) {

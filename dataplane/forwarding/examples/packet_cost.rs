@@ -1,6 +1,6 @@
 //! Prints the BPF program's time per packet, as a Markdown table. Needs root.
 //!
-//! An argument names the `forward.o` of Guideway 0.2.0 or later to compare with. Both are loaded with the capabilities of the systemd unit,
+//! An argument names the `forward.o` of another build to compare with. Both are loaded with the capabilities of the systemd unit,
 //! and take turns. Each `BPF_PROG_TEST_RUN` repeats one packet, so that the system call does not count. A repeat gets the output of the
 //! one before, which is why NAT flows translate every tuple to itself, and why the TTL limits the repeats. A TCP segment has one byte,
 //! because a longer one that repeats is a retransmission, which leaves the fast path.
@@ -31,8 +31,6 @@ const FLOWS: u16 = 1000;
 const CALLS: u16 = 4 * FLOWS;
 const REPEATS: u32 = 250;
 const ETHERNET_HEADER: usize = 14;
-/// The settings of 0.2.0 are a prefix of today's.
-const RELEASED_CONFIG_BYTES: usize = 160;
 const PASS: i32 = -1;
 const REDIRECT: i32 = 7;
 
@@ -106,8 +104,6 @@ impl Case {
 
 struct Program {
     object: Ebpf,
-    /// After 0.2.0 the program may be attached twice, and skips its second run on a packet that it has passed.
-    skips_second_run: bool,
 }
 
 impl Program {
@@ -126,23 +122,8 @@ impl Program {
             min_mtu: 1500,
             ..abi::Config::default()
         };
-        let skips_second_run = match object.take_map(".data.config") {
-            Some(map) => Array::try_from(map)?.set(0, config, 0).map(|()| true)?,
-            None => {
-                let mut map =
-                    Array::<_, [u8; RELEASED_CONFIG_BYTES]>::try_from(object.take_map("config").ok_or("config")?)?;
-                map.set(
-                    0,
-                    <[u8; _]>::try_from(&bytemuck::bytes_of(&config)[..RELEASED_CONFIG_BYTES])?,
-                    0,
-                )?;
-                false
-            }
-        };
-        Ok(Program {
-            object,
-            skips_second_run,
-        })
+        Array::try_from(object.take_map(".data.config").ok_or("config")?)?.set(0, config, 0)?;
+        Ok(Program { object })
     }
 
     /// The last action, and the mean time in nanoseconds.
@@ -187,8 +168,8 @@ impl Program {
         if action != case.mode.map_or(PASS, |_| REDIRECT) {
             return Err(format!("{}: the action was {action}", case.title).into());
         }
-        // Every other repeat is such a second run, which takes at least as long as a frame that is not IP.
-        match action == PASS && self.skips_second_run {
+        // The program skips every other repeat of a packet that it has passed. That takes at least as long as a frame that is not IP.
+        match action == PASS {
             true => Ok(2.0 * time - self.time_without_work()?),
             false => Ok(time),
         }

@@ -93,8 +93,7 @@ shared! {
         sequence: [u32; 2],
         /// The client's last acknowledgement; with NAT, the last up to its FIN.
         ack: u32,
-        /// [`AWAITS_REQUEST`], and the time of the request whose response is being timed. It means nothing to another node or process;
-        /// up to version 0.3.0 it held [`Timing::connect_us`].
+        /// [`AWAITS_REQUEST`], and the time of the request whose response is being timed. It means nothing to another node or process.
         sample: u32,
         created: i64,
         /// The node that lists and ends the flow. The higher term wins, then the higher node.
@@ -555,8 +554,6 @@ pub(crate) mod listener_flag {
     pub(crate) const HAS_ACTIVE_CHECK: u32 = 128;
     /// A service of the host has the port on the wildcard address, so the program takes the packets of local clients too.
     pub(crate) const KERNEL_ONLY: u32 = 256;
-    /// Pins have no versions yet, and an affinity entry comes first.
-    pub(crate) const ENTRY_BEFORE_PIN: u32 = 512;
     /// The listener's limit is an accept limit: a SYN beyond it is dropped, and the client repeats it.
     pub(crate) const WAITS_AT_LIMIT: u32 = 1024;
 }
@@ -573,12 +570,8 @@ pub(crate) mod config_flag {
     pub(crate) const HAS_HANDOVERS: u32 = 64;
     /// Some endpoints route their replies through the nodes.
     pub(crate) const HAS_RETURN_PATHS: u32 = 16;
-    /// Records have varying source ports. Version 0.2.0 sends them from the port to which they go.
-    pub(crate) const SPREADS_RECORDS: u32 = 32;
     /// Some listener or endpoint counts other nodes' flows.
     pub(crate) const HAS_CLUSTER_LIMITS: u32 = 128;
-    /// Every peer takes records of path MTUs.
-    pub(crate) const SHARES_PATH_MTUS: u32 = 256;
 }
 
 pub(crate) mod endpoint_flag {

@@ -96,17 +96,11 @@ pub(crate) struct Inputs {
     pub(crate) kernel_only: BTreeSet<SocketKey>,
     /// The endpoints whose server refuses a NAT source address, with that address and the server's message.
     pub(crate) refusals: BTreeMap<SocketAddr, (IpAddr, String)>,
-    /// The peers whose version sends and takes probes.
-    pub(crate) probing_peers: BTreeSet<NodeId>,
-    /// From which the keys of SYN cookies are derived; `None` while a peer may not know their offsets.
+    /// From which the keys of SYN cookies are derived; `None` until the node has set it.
     pub(crate) cookie_secret: Option<[u8; 16]>,
     /// The listeners for which any node reports a flood.
     pub(crate) flooded: BTreeSet<ListenerName>,
     pub(crate) are_bgp_sessions_down: bool,
-    /// Whether every peer can continue a flow whose source is its listener's address.
-    pub(crate) allows_listener_sources: bool,
-    pub(crate) spreads_records: bool,
-    pub(crate) shares_path_mtus: bool,
     /// Whether the cluster has source addresses for IPv6, and for IPv4.
     has_source_pool: [bool; 2],
     /// Counts a session that the proxy of another node or process has admitted.
@@ -188,13 +182,9 @@ impl Engine {
                 unbound: BTreeSet::new(),
                 kernel_only: BTreeSet::new(),
                 refusals: BTreeMap::new(),
-                probing_peers: BTreeSet::new(),
                 cookie_secret: None,
                 flooded: BTreeSet::new(),
                 are_bgp_sessions_down: false,
-                allows_listener_sources: false,
-                spreads_records: false,
-                shares_path_mtus: false,
                 has_source_pool: [false; 2],
                 readmit: None,
                 auto: AutoModes::default(),
@@ -262,9 +252,6 @@ impl Engine {
     }
 
     pub(crate) fn set_pins(&mut self, pins: Arc<Pins>) {
-        // The listeners' flags say whether the pins have versions.
-        let has_versions = |pins: &Pins| pins.client_pools().next().is_some();
-        self.is_stale |= has_versions(&pins) != has_versions(&self.inputs.pins);
         self.inputs.pins = pins;
     }
 
@@ -473,12 +460,6 @@ impl Engine {
                 routing,
                 "restored tc filters or policy routing that another program removed"
             );
-        }
-    }
-
-    pub(crate) fn detach_tcx(&mut self) {
-        if let Some(running) = &mut self.running {
-            running.attachments.detach_tcx();
         }
     }
 

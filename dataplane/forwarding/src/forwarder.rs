@@ -124,10 +124,9 @@ impl Forwarder {
 
     /// [`Forwarder::apply`] without a copy of the plan.
     pub fn apply_shared(&self, plan: Arc<Plan>) -> BTreeSet<(SocketKey, String)> {
-        let allows_handover = self.shared.engine().inputs.allows_listener_sources;
         let kernel_only = self.shared.engine().inputs.kernel_only.clone();
         let mut filter = self.filter.lock().unwrap_or_else(PoisonError::into_inner);
-        let services = Services::of(plan, &mut filter, allows_handover, &kernel_only);
+        let services = Services::of(plan, &mut filter, &kernel_only);
         let mut refused: BTreeSet<_> = (services.refused.keys())
             .map(|(socket, subject)| (*socket, subject.route.clone()))
             .collect();
@@ -161,23 +160,6 @@ impl Forwarder {
     /// listeners follow their decision without this call.
     pub fn set_auto_nat(&self, listeners: BTreeSet<SocketKey>) {
         self.shared.engine().set_auto_nat(listeners);
-    }
-
-    /// Lets NAT use a listener's own address where there is no source pool, and from the next plan on take connections over from the
-    /// proxy. Call it only when every peer supports both.
-    pub fn allow_listener_sources(&self) {
-        let mut engine = self.shared.engine();
-        engine.is_stale |= !std::mem::replace(&mut engine.inputs.allows_listener_sources, true);
-    }
-
-    /// From the next sweep on, varies the source port of replication records, so that they reach all receive queues of a peer.
-    pub fn spread_records(&self) {
-        self.shared.engine().inputs.spreads_records = true;
-    }
-
-    /// From the next sweep on, tells the peers of the path MTUs that this node learns. Call it only when every peer takes such records.
-    pub fn share_path_mtus(&self) {
-        self.shared.engine().inputs.shares_path_mtus = true;
     }
 
     /// Replaces the members and addresses. Blocks while the program is loaded, if they make it needed.
@@ -259,17 +241,11 @@ impl Forwarder {
         self.shared.engine().inputs.refusals = refusals;
     }
 
-    /// Replaces the peers whose version sends and takes probes. Older ones would count them as replayed records.
-    pub fn set_probing_peers(&self, peers: BTreeSet<NodeId>) {
-        self.shared.engine().inputs.probing_peers = peers;
-    }
-
-    /// Sets the cluster's secret for SYN cookies. Without one, flooded NAT listeners drop SYNs. Set it only when every peer can continue a
-    /// connection that began with a cookie.
-    pub fn set_cookie_secret(&self, secret: Option<[u8; 16]>) {
+    /// Sets the cluster's secret for SYN cookies. Until then, flooded NAT listeners drop SYNs.
+    pub fn set_cookie_secret(&self, secret: [u8; 16]) {
         let mut engine = self.shared.engine();
-        if engine.inputs.cookie_secret != secret {
-            (engine.inputs.cookie_secret, engine.is_stale) = (secret, true);
+        if engine.inputs.cookie_secret != Some(secret) {
+            (engine.inputs.cookie_secret, engine.is_stale) = (Some(secret), true);
             engine.reconcile(false);
         }
     }
@@ -515,11 +491,6 @@ impl Forwarder {
     /// [`Forwarder::take_over`]. Keys in an unknown format are ignored; the replication stream then distributes new ones.
     pub fn import_keys(&self, keys: &[u8]) {
         self.shared.engine().import_keys(keys);
-    }
-
-    /// Leaves only the tc filters attached, for a next process that would not replace the TCX programs.
-    pub fn detach_tcx(&self) {
-        self.shared.engine().detach_tcx();
     }
 
     /// Leaves the interfaces to another process: this one attaches nothing and ends no flow until [`Forwarder::activate`], and removes

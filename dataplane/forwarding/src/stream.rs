@@ -80,7 +80,7 @@ pub(crate) struct Status {
     pub(crate) local_endpoints: BTreeMap<SocketAddr, bool>,
 }
 
-/// The fields of a [`Status`] that need cluster level 8.
+/// The fields of a [`Status`] that a prefix carries.
 type Extension = (BTreeSet<AutoKey>, BTreeMap<SocketAddr, bool>);
 
 /// A response, which flows follow.
@@ -107,8 +107,7 @@ pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<(T, Vec<
     (flows.remainder().is_empty()).then(|| (message, flows.map(bytemuck::pod_read_unaligned).collect()))
 }
 
-/// Prefixes a message with the [`Extension`] of each of its statuses, unless all are empty. So a binary that reads
-/// only version 1 never gets the prefix.
+/// Prefixes a message with the [`Extension`] of each of its statuses, unless all are empty.
 pub(crate) fn with_auto<'a>(message: Vec<u8>, statuses: impl IntoIterator<Item = &'a Status>) -> Vec<u8> {
     let sets = Vec::from_iter((statuses.into_iter()).map(|status| (&status.auto_nat, &status.local_endpoints)));
     if sets
@@ -132,7 +131,7 @@ pub(crate) fn split_auto(bytes: &[u8]) -> Option<(Vec<Extension>, &[u8])> {
     }
 }
 
-/// Prefixes a response with labels, if there are any. Handover needs cluster level 8 too.
+/// Prefixes a response with labels, if there are any.
 pub(crate) fn with_labels(response: Vec<u8>, labels: &Labels) -> Vec<u8> {
     if labels.is_empty() {
         return response;
@@ -159,33 +158,29 @@ pub(crate) struct Proxied {
     pub(crate) connections: connections::Update,
 }
 
-/// A request that also asks for [`Proxied`]. Its cursor takes the place of one flow, which every release accepts there and ignores.
+/// A request with the cursor for [`Proxied`], which takes the place of one flow.
 pub(crate) fn encode_request(request: &Request, cursor: Option<connections::Cursor>) -> Vec<u8> {
     let mut block = postcard::to_extend(&cursor, vec![PROXIED_VERSION]).unwrap_or_default();
     block.resize(size_of::<Flow>(), 0);
     encode(request, &[bytemuck::pod_read_unaligned(&block)])
 }
 
-/// The inverse of [`encode_request`]. The second value is `None` in the request of an older release.
-pub(crate) fn decode_request(bytes: &[u8]) -> Option<(Request, Option<Option<connections::Cursor>>)> {
+/// The inverse of [`encode_request`].
+pub(crate) fn decode_request(bytes: &[u8]) -> Option<(Request, Option<connections::Cursor>)> {
     let (request, blocks) = decode::<Request>(bytes)?;
-    let cursor = |block| postcard::from_bytes(bytemuck::bytes_of(block).strip_prefix(&[PROXIED_VERSION])?).ok();
-    Some((request, blocks.first().and_then(cursor)))
+    let cursor = bytemuck::bytes_of(blocks.first()?).strip_prefix(&[PROXIED_VERSION])?;
+    Some((request, postcard::from_bytes(cursor).ok()?))
 }
 
-/// Prefixes a response with the part that its request has asked for, if any.
-pub(crate) fn with_proxied(response: Vec<u8>, proxied: Option<Proxied>) -> Vec<u8> {
-    let Some(proxied) = proxied else { return response };
-    let prefix = postcard::to_extend(&proxied, vec![PROXIED_VERSION]).unwrap_or_default();
+/// Prefixes a response with the part about the sender's proxy.
+pub(crate) fn with_proxied(response: Vec<u8>, proxied: &Proxied) -> Vec<u8> {
+    let prefix = postcard::to_extend(proxied, vec![PROXIED_VERSION]).unwrap_or_default();
     [prefix, response].concat()
 }
 
 /// The inverse of [`with_proxied`].
-pub(crate) fn split_proxied(bytes: &[u8]) -> Option<(Option<Proxied>, &[u8])> {
-    match bytes.strip_prefix(&[PROXIED_VERSION]) {
-        Some(extended) => (postcard::take_from_bytes(extended).ok()).map(|(proxied, rest)| (Some(proxied), rest)),
-        None => Some((None, bytes)),
-    }
+pub(crate) fn split_proxied(bytes: &[u8]) -> Option<(Proxied, &[u8])> {
+    postcard::take_from_bytes(bytes.strip_prefix(&[PROXIED_VERSION])?).ok()
 }
 
 pub(crate) fn decode_response(bytes: &[u8]) -> Option<(Header, Vec<Flow>)> {
@@ -296,19 +291,6 @@ mod tests {
             let (decoded, flows) = decode_response(&bytes).expect("valid");
             assert_eq!((bytes[0], decoded.status, flows.len()), (version, header.status, 1));
         }
-    }
-
-    #[test]
-    fn releases_read_a_request_that_asks_for_connections() {
-        let request = Request {
-            wants_flows: true,
-            cursor: None,
-        };
-        let cursor = Some(connections::SharedList::new(u64::MAX).lock().end());
-        let (old, new) = (encode(&request, &[]), encode_request(&request, cursor));
-        assert!(decode::<Request>(&new).is_some_and(|(request, _)| request.wants_flows));
-        let cursors = [old, new].map(|bytes| decode_request(&bytes).expect("a request").1);
-        assert_eq!(cursors, [None, Some(cursor)]);
     }
 
     #[test]

@@ -117,7 +117,7 @@ fn start(is_ipv4: bool, number: u8) -> Node {
         Node::start(number, 4096),
         pool(is_ipv4, &[1, 1], mode(ForwardingMode::Nat)),
     );
-    node.forwarder.set_cookie_secret(Some([7; 16]));
+    node.forwarder.set_cookie_secret([7; 16]);
     node.apply(&plan(socket(is_ipv4, Protocol::Tcp), pool, with_acl(is_ipv4)));
     node
 }

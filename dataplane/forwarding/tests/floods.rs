@@ -179,7 +179,7 @@ fn direct_return_forwards_without_state_and_frees_blind_handshakes() {
 #[test]
 fn completed_handshakes_cause_no_pressure() {
     let (node, vips) = shared_node(4096, Protocol::Tcp, &["a", "b"]);
-    node.forwarder.set_cookie_secret(Some([7; 16]));
+    node.forwarder.set_cookie_secret([7; 16]);
     for number in 0..3000 {
         let (_, endpoint) = connect(&node, client(true, number), vips[0]);
         assert_eq!(endpoint.port(), 8080);
@@ -189,7 +189,7 @@ fn completed_handshakes_cause_no_pressure() {
 #[test]
 fn syn_flood_that_stays_within_the_budget_gets_cookies() {
     let (node, vips) = shared_node(4096, Protocol::Tcp, &["a"]);
-    node.forwarder.set_cookie_secret(Some([7; 16]));
+    node.forwarder.set_cookie_secret([7; 16]);
     let gets_cookie = |number| {
         let run = node.run(&syn(client(true, number), vips[0]));
         ends(&run.frame).is_some_and(|(source, _)| source == vips[0])

@@ -50,7 +50,6 @@ fn shared(protocol: Protocol, pool: fn() -> Pool, settings: &ClientSettings) -> 
         listener((namespace, "main"), socket, pool(), settings.clone())
     });
     let node = Node::start(1, 4096);
-    node.forwarder.allow_listener_sources();
     node.apply(&Plan::new(1, SEED, listeners.into()));
     node
 }

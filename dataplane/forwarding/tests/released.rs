@@ -174,8 +174,6 @@ impl Case {
 
     fn start(self, number: u8) -> Node {
         let node = Node::start(number, 4096);
-        node.forwarder.spread_records();
-        node.forwarder.share_path_mtus();
         self.serve(&node);
         node
     }

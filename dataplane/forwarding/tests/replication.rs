@@ -459,7 +459,6 @@ fn a_takeover_during_a_partition_does_not_bring_a_closed_session_back() {
 #[test]
 fn records_of_different_clients_have_different_source_ports() {
     let nodes = pair(true, Protocol::Tcp);
-    nodes[0].forwarder.spread_records();
     let (mut numbers, mut ports) = (0.., BTreeSet::new());
     until("records from ten ports", || {
         let (_, record) = open(&nodes, &syn(client(true, numbers.next()?), vip(true)));
@@ -473,19 +472,14 @@ fn records_of_different_clients_have_different_source_ports() {
 fn a_process_that_stands_by_leaves_its_tcx_program_attached() {
     // Fails before Linux 6.6, which has no TCX.
     let attached = || SchedClassifier::query_tcx("eth0", TcAttachType::Ingress).map(|(_, programs)| programs.len());
-    for is_detached in [false, true] {
-        let old = Node::serving(
-            socket(true, Protocol::Tcp),
-            pool(true, &[1], mode(ForwardingMode::Nat)),
-            ClientSettings::default(),
-        );
-        let before = attached().ok();
-        assert_ne!(before, Some(0));
-        old.forwarder.stand_by();
-        if is_detached {
-            old.forwarder.detach_tcx();
-        }
-        drop(old);
-        assert_eq!(attached().ok(), before.map(|count| if is_detached { 0 } else { count }));
-    }
+    let old = Node::serving(
+        socket(true, Protocol::Tcp),
+        pool(true, &[1], mode(ForwardingMode::Nat)),
+        ClientSettings::default(),
+    );
+    let before = attached().ok();
+    assert_ne!(before, Some(0));
+    old.forwarder.stand_by();
+    drop(old);
+    assert_eq!(attached().ok(), before);
 }

@@ -173,9 +173,8 @@ fn a_flow_follows_its_pin_even_to_a_draining_endpoint() {
     assert_eq!([1, 2].map(is_pinned), [true, false]);
 }
 
-/// Below cluster level 9 a node must select as version 0.3.0 does.
 #[test]
-fn entry_comes_before_a_pin_until_pins_have_versions() {
+fn pin_comes_before_an_entry() {
     let (mut pool, socket) = (nat(true, &[1, 1]), socket(true, Protocol::Tcp));
     pool.affinity.kind = STICKY;
     let node = Node::serving(socket, pool.clone(), ClientSettings::default());
@@ -184,25 +183,9 @@ fn entry_comes_before_a_pin_until_pins_have_versions() {
     let endpoints = [0, 1].map(|index| pool.address(index).expect("an endpoint"));
     let other = endpoints[usize::from(endpoints[0] == own)];
     let key_of = |client| pool.pin_key(pool.flow_key(socket, client));
-    // A client without an entry shows when the program has the pins.
-    let witness = (1..).map(|number| client(true, number * 64)).find(|client| {
-        let choice = pool.choose(
-            pool.key_kind(Protocol::Tcp),
-            pool.flow_key(socket, *client).hash(SEED),
-            None,
-        );
-        choice.ok().and_then(|choice| pool.address(choice.entry)) == Some(own)
-    });
-    let witness = witness.expect("a client of that endpoint");
-    let mut pins = Pins::from_iter([(key_of(from(1)), other), (key_of(witness), other)]);
-    let set = |pins: &Pins| {
-        node.forwarder.set_pins(Arc::new(pins.clone()));
-        node.apply(&plan(socket, pool.clone(), ClientSettings::default()));
-    };
-    set(&pins);
-    assert_eq!(connect(&node, witness, vip(true)).1, other);
-    assert_eq!(connect(&node, from(2), vip(true)).1, own);
+    let mut pins = Pins::from_iter([(key_of(from(1)), other)]);
     pins.set_client_pool(pool.number, Some((None, endpoints.into())));
-    set(&pins);
-    assert_eq!(connect(&node, from(3), vip(true)).1, other);
+    node.forwarder.set_pins(Arc::new(pins));
+    node.apply(&plan(socket, pool.clone(), ClientSettings::default()));
+    assert_eq!(connect(&node, from(2), vip(true)).1, other);
 }

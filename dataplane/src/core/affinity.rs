@@ -3,8 +3,6 @@
 //! An entry lives while its client has sessions, and for the pool's timeout afterwards. The node uses its own choice at once, and
 //! proposes it if a table would select another endpoint. A committed pin overwrites it. An entry loses its endpoint when that is ruled
 //! out, and does not get it back, since the client may have moved through another node meanwhile.
-//!
-//! Below cluster level 9 pins have no versions, and an entry comes before the pin.
 
 pub(crate) mod upgrade;
 
@@ -127,7 +125,6 @@ impl Affinities {
             .map_or(0, |client| client.replaces);
         let cached = self.newest_in_group(&lookup, now, pins);
         let committed = pool.committed_entry(key.flow, hash, pins, replaces);
-        let committed = committed.filter(|_| cached.is_none() || pins.is_versioned(&key));
         let choice = match committed.or(cached) {
             Some(entry) if cached == Some(entry) => Choice {
                 entry,
@@ -315,7 +312,6 @@ impl Affinities {
         let target = pool.as_deref().and_then(|pool| {
             let cached = client.valid_endpoint(pins).filter(|endpoint| keeps(pool, *endpoint));
             let committed = pool.committed_entry(client.key.flow, client.hash, pins, client.replaces);
-            let committed = committed.filter(|_| cached.is_none() || pins.is_versioned(&client.key));
             if committed.is_some() || cached.is_none() {
                 client.replaces = 0;
             }

@@ -27,7 +27,7 @@ fn request(seed: Seed) -> Vec<u8> {
 pub struct DatagramProbe(UdpSocket);
 
 impl DatagramProbe {
-    /// Sends the datagram. A listener of an older version would pass it to an endpoint.
+    /// Sends the datagram.
     ///
     /// # Errors
     /// This host has no socket or no route for it.

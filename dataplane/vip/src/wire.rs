@@ -8,11 +8,11 @@ use crate::core::{Heartbeat, Mac};
 
 /// Begins every heartbeat: a magic number and the format version.
 const HEADER: &[u8; 4] = b"GWH1";
-/// Begins a routed heartbeat, which has the addresses with a hook, if any. It needs cluster level 8.
+/// Begins a routed heartbeat, which has the addresses with a hook, if any.
 const ROUTED_HEADER: &[u8; 4] = b"GWR1";
 /// Begins the flow records and peer probes of kernel forwarding, which use the same port.
 const RECORD_HEADER: &[u8; 4] = b"GWM1";
-/// Follows the body if the sender has a leader. Releases before 0.4.0 ignore what follows the body.
+/// Follows the body if the sender has a leader.
 const HAS_LEADER: &[u8] = &[1];
 const TAG_BYTES: usize = 32;
 /// Most bytes of a heartbeat's body, so that a datagram fits the smallest IPv6 MTU.

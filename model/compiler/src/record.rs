@@ -19,7 +19,7 @@ pub type WeightedList = Arc<[Weighted]>;
 /// The pool of one route's rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PoolRecord {
-    /// 0 below `State::TWO_PHASES`.
+    /// Identifies the pool in pins.
     pub number: PoolNumber,
     /// The generation in which `active` took effect.
     pub since: u64,

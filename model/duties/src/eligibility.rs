@@ -195,18 +195,13 @@ fn rivals<'a>(offers: &'a Offers, facts: &Facts, address: IpAddr) -> Rivals<'a> 
         rivals.lacked.insert(Fault::NoLeader);
     }
     for (node, peer) in facts.peers.iter().filter(|(_, peer)| peer.serves) {
-        // Versions before 0.5.0 know only the faults of links.
-        let offer = offers
-            .of(*node)
-            .map(|offer| (offer.get(&address), offer.contains_key(&NODE)));
-        if let Some((Some(faults), is_complete)) = offer {
-            rivals.offers.push(decision::Rival {
-                faults,
-                is_complete,
-                is_heard: peer.is_heard,
-            });
+        let offer = offers.of(*node);
+        if let Some(faults) = offer.and_then(|offer| offer.get(&address)) {
+            let is_heard = peer.is_heard;
+            rivals.offers.push(decision::Rival { faults, is_heard });
         }
-        if peer.is_current && !offer.is_some_and(|(_, is_complete)| is_complete) {
+        // A peer that is starting offers nothing yet.
+        if peer.is_current && !offer.is_some_and(|offer| offer.contains_key(&NODE)) {
             rivals.lacked.extend([Fault::NoLeader, Fault::NoLease]);
         }
     }

@@ -238,7 +238,7 @@ impl Leases {
                 seen: switchover.clone(),
             })
         });
-        commands.extend(abandoned.filter(|command| self.state().check_level(command).is_ok()));
+        commands.extend(abandoned);
         commands
     }
 

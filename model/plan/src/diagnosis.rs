@@ -8,7 +8,6 @@ mod messages;
 
 use std::net::SocketAddr;
 
-use guideway_resources::level;
 use serde::{Deserialize, Serialize};
 
 use crate::plan::ListenerName;
@@ -179,20 +178,6 @@ impl Cause {
     /// Position in [`Cause::ALL`].
     pub const fn index(self) -> usize {
         self as usize
-    }
-
-    /// The cluster level that introduced it.
-    pub const fn level(self) -> u32 {
-        match self {
-            Cause::ForwardingLoop => level::FORWARDING_LOOPS,
-            Cause::Flooded => level::TENANT_ISOLATION,
-            Cause::PortBlocked => level::REPORTS,
-            Cause::ProxiedConnections => level::SURVIVAL_COUNTS,
-            Cause::EndpointsEjected => level::UDP_EJECTION,
-            Cause::ProxyFallback | Cause::ProbePending | Cause::ReturnPathNotConfigured => level::AUTO_FORWARDING,
-            _ if self.is_of_kernel_forwarding() => level::KERNEL_FORWARDING,
-            _ => level::DIAGNOSED,
-        }
     }
 
     /// Whether the forwarder reports it. Such a cause is not in [`Cause::ALL`], and its finding has a detail in place of numbers.
@@ -452,7 +437,7 @@ pub struct Finding {
     pub seconds: u64,
     /// The endpoint of the last failure, if any.
     pub endpoint: Option<SocketAddr>,
-    /// The exact error of the last case, where one is known. Needs cluster level 7.
+    /// The exact error of the last case, where one is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
 }

@@ -35,10 +35,10 @@ pub struct NodeRecord {
     /// The problems that it has diagnosed in its traffic.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty", with = "pairs")]
     pub findings: OrdMap<Subject, Vec<Finding>>,
-    /// Listener addresses that its kernel does not route as local. Always empty at cluster level 6.
+    /// Listener addresses that its kernel does not route as local.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub nonlocal_addresses: Arc<BTreeSet<IpAddr>>,
-    /// Its floating address reports. Always empty at cluster level 6.
+    /// Its floating address reports.
     #[serde(default, skip_serializing_if = "OrdMap::is_empty", with = "pairs")]
     pub addresses: OrdMap<IpAddr, AddressReport>,
 }

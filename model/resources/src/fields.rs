@@ -2,7 +2,7 @@
 //! setting of a Backend or traffic policy also has its forwarding modes and its default.
 //!
 //! The warnings at apply, the level of a write, the kernel's refusals, `docs/reference/fields.md` and the dashboard's forms are derived
-//! from it. Tests check it against the schemas of this code and of every release, so that a new field cannot be forgotten.
+//! from it. Tests check it against the schemas of this code and of the last release, so that a new field cannot be forgotten.
 
 mod gateway_api;
 mod guideway;
@@ -34,18 +34,13 @@ struct Row {
     /// Their names or paths, separated by spaces.
     names: &'static str,
     effect: Effect,
-    /// The cluster level whose binaries first store the fields; 0 for that of their parent or kind.
+    /// The cluster level that the fields need; 0 if the last release has them.
     level: u32,
-    /// Values that need a higher level.
+    /// The values that the last release lacks, each with the level that it needs.
     values: &'static [(&'static str, u32)],
-    /// Other cases that need a higher level.
-    raises: &'static [Raise],
     /// The forwarding modes and the default.
     setting: Option<(Modes, &'static str)>,
 }
-
-/// A field needs this level if the function holds.
-struct Raise(fn(&Found<'_>) -> bool, u32);
 
 #[derive(Clone, Copy)]
 enum Effect {
@@ -76,7 +71,6 @@ const fn applies(parent: &'static str, names: &'static str) -> Row {
         effect: Effect::Applies(""),
         level: 0,
         values: &[],
-        raises: &[],
         setting: None,
     }
 }
@@ -93,10 +87,10 @@ const fn warns(parent: &'static str, names: &'static str, when: fn(&Found<'_>) -
     applies(parent, names).warns(when, message)
 }
 
-const fn setting(path: &'static str, level: u32, modes: Modes, default: &'static str) -> Row {
+const fn setting(path: &'static str, modes: Modes, default: &'static str) -> Row {
     Row {
         setting: Some((modes, default)),
-        ..applies("", path).since(level)
+        ..applies("", path)
     }
 }
 
@@ -115,12 +109,9 @@ impl Row {
         Row { level, ..self }
     }
 
+    #[expect(dead_code, reason = "the last release has every value")]
     const fn values(self, values: &'static [(&'static str, u32)]) -> Row {
         Row { values, ..self }
-    }
-
-    const fn raised(self, raises: &'static [Raise]) -> Row {
-        Row { raises, ..self }
     }
 }
 

@@ -1,75 +1,100 @@
-//! Cluster levels that are needed below the state machine, which has the full list as constants of `State`.
+//! The cluster levels, and the versions of the stored formats at each.
+//!
+//! A binary serves at [`CURRENT`] and at [`PREVIOUS`]. It only replays the stored logs of the levels before, so the names of these appear in
+//! `State::apply` and in what it calls, and nowhere else.
 
+/// The highest level that this code can apply. A new cluster starts at it; an upgraded one reaches it by `Command::Finalize`.
+pub const CURRENT: u32 = 11;
+/// The level of the last release, and the lowest that is served.
+pub const PREVIOUS: u32 = CURRENT - 1;
 /// The level of the first release.
-pub const OLDEST_LEVEL: u32 = 6;
+pub const OLDEST: u32 = 6;
+
+/// The first version of Guideway with a level, and the format versions that it writes. Older binaries refuse higher numbers.
+#[derive(Clone, Copy, Debug)]
+pub struct Release {
+    /// The version of Guideway.
+    pub version: &'static str,
+    /// The version of a log entry.
+    pub log: u8,
+    /// The version of a snapshot.
+    pub snapshot: u32,
+    /// The version of a backup.
+    pub backup: u32,
+    /// The version of `identity.json`.
+    pub identity: u32,
+}
+
+/// The release of a level. A state without a cluster has level 0, and the formats of the first release.
+#[rustfmt::skip]
+pub const fn release(level: u32) -> Release {
+    match level {
+        ..=6 => Release { version: "0.1.0", log: 1, snapshot: 3, backup: 1, identity: 1 },
+        7 => Release { version: "0.2.0", log: 2, snapshot: 4, backup: 2, identity: 2 },
+        8 => Release { version: "0.3.0", log: 3, snapshot: 5, backup: 3, identity: 3 },
+        9 => Release { version: "0.4.0", log: 4, snapshot: 6, backup: 4, identity: 4 },
+        10 => Release { version: "0.5.0", log: 5, snapshot: 7, backup: 5, identity: 5 },
+        11.. => Release { version: "0.6.0", log: 6, snapshot: 8, backup: 6, identity: 6 },
+    }
+}
+
+/// Introduced the Endpoints kind, and enforcement of settings that level 6 only stored.
+pub const ENFORCED_SETTINGS: u32 = 7;
+/// Introduced IPAddressPools and Services of type LoadBalancer.
+pub const FLOATING_ADDRESSES: u32 = 7;
+/// Introduced KubernetesSources.
+pub const KUBERNETES_SOURCES: u32 = 7;
+/// Introduced the role `system:monitoring`.
+pub const MONITORING: u32 = 7;
+/// Introduced ResourceQuotas and ExposurePolicies.
+pub const TENANCY: u32 = 7;
+
 /// Introduced ACMEIssuers and ACMECertificates.
 pub const ACME: u32 = 8;
-/// Introduced `placement` and `announce: Hook` in an IPAddressPool.
-pub const ADDRESS_PLACEMENT: u32 = 8;
 /// Introduced the forwarding mode Auto, and NAT from a listener's own address.
 pub const AUTO_FORWARDING: u32 = 8;
 /// Introduced Bans.
 pub const BANS: u32 = 8;
 /// Introduced `withdrawWhenDown` in an IPAddressPool, and the BGP daemon's state in address reports.
 pub const BGP_STATE: u32 = 8;
-/// Introduced the condition `guideway.dev/Healthy`.
-pub const DIAGNOSED: u32 = 6;
-/// Introduced the Endpoints kind, and enforcement of settings that level 6 only stored.
-pub const ENFORCED_SETTINGS: u32 = 7;
 /// Introduced health checks over TLS, with steps, Secrets, gRPC, agents and per-endpoint settings, and endpoints from SRV
 /// records and ExternalName Services.
 pub const EXTENDED_CHECKS: u32 = 8;
-/// Introduced IPAddressPools and Services of type LoadBalancer.
-pub const FLOATING_ADDRESSES: u32 = 7;
-/// Introduced reports of forwarding loops.
-pub const FORWARDING_LOOPS: u32 = 7;
-/// Introduced settings that imported configurations need: an endpoint's `quorum`, `standby.overflow`, affinity with a prefix length of 0,
-/// `tls.plaintextHostname`, `proxyProtocol.ignoreUntrusted`, and the `priority` of an IPAddressPool.
-pub const IMPORTED_SETTINGS: u32 = 8;
-/// Introduced an endpoint's `maxConnections`, `preferredFamily`, `healthCheck.passive` and `healthCheck.expectedMD5`, a health check's
-/// `active.connectTimeout` and `passive.ignoreResets`, and `retryTimeout`.
-pub const ENDPOINT_SETTINGS: u32 = 9;
-/// Introduced `acceptLimits`, `queueTimeout`, `clientFinTimeout`, `endpointFinTimeout`, and a listener's TLS versions, ciphers and curves.
-pub const CONNECTION_SETTINGS: u32 = 9;
-/// Introduced kernel forwarding.
-pub const KERNEL_FORWARDING: u32 = 7;
-/// Introduced KubernetesSources.
-pub const KUBERNETES_SOURCES: u32 = 7;
 /// Introduced last good versions of Secrets and ConfigMaps.
 pub const LAST_GOOD: u32 = 8;
 /// Introduced MetalLB's annotations, reclaiming of previous addresses, the condition `guideway.dev/Healthy` of a Service, and
 /// `servicesWithoutClass` and `disconnect` in a KubernetesSource.
 pub const METALLB_MIGRATION: u32 = 8;
-/// Introduced the role `system:monitoring`.
-pub const MONITORING: u32 = 7;
 /// Introduced QUIC listeners, QUIC affinity, the QUIC health check, and replication of proxied UDP flows.
 pub const QUIC: u32 = 8;
 /// Introduced Rebalances.
 pub const REBALANCES: u32 = 8;
+/// Introduced OIDCProviders.
+pub const SINGLE_SIGN_ON: u32 = 8;
+/// Introduced restrictions on endpoints, forwarding modes and address sharing, the address quota, and allocation within
+/// ExposurePolicies.
+pub const TENANT_ISOLATION: u32 = 8;
+
+/// The cluster level from which a forwarded range may have more than 10 000 ports, and mode Auto counts as forwarded.
+pub const LONG_PORT_RANGES: u32 = 9;
 /// Introduced move reports, the cause PortBlocked, and conditions that account for health checks, address families and routes that the
 /// nodes have not evaluated yet.
 pub const REPORTS: u32 = 9;
-/// Introduced one writer for all Backends that share a server, leases that outlive their Backend, switchovers that ignore the wall clock,
-/// the election of writers by the nodes that reach them, and `tls` in a Galera check.
-pub const WRITER_GROUPS: u32 = 10;
-/// Introduced the cause ProxiedConnections, and the counts of unconfirmed sessions and reset connections in a move's report.
-pub const SURVIVAL_COUNTS: u32 = 10;
+/// Introduced `singleWriter` in a Backend, the Galera health check, and the exclusion of endpoints that a quorum has not elected.
+pub const SINGLE_WRITER: u32 = 9;
+/// From this level on, a client-IP key has one pin, which changes by compare-and-set.
+pub const VERSIONED_PINS: u32 = 9;
+
 /// Introduced `closeIdleAfter` and `affinity` in a Drain, and its counts of idle sessions and kept clients.
 pub const GENTLE_DRAINS: u32 = 10;
-/// Introduced the default passive check of UDP routes, the cause EndpointsEjected, and the NTP health check.
-pub const UDP_EJECTION: u32 = 10;
-/// Introduced the sharing of addresses by the allocator, and the addresses of deleted Gateways in the history.
-pub const SHARED_ADDRESSES: u32 = 10;
 /// Introduced `endpoints: DirectReturn` in a KubernetesSource, the condition `guideway.dev/ClientAddressPreserved`, and Gateway API 1.7.
 pub const KUBERNETES_DIRECT_RETURN: u32 = 10;
 /// Introduced the role `maintainer`.
 pub const MAINTAINER: u32 = 10;
-/// Introduced OIDCProviders.
-pub const SINGLE_SIGN_ON: u32 = 8;
-/// Introduced `singleWriter` in a Backend, the Galera health check, and the exclusion of endpoints that a quorum has not elected.
-pub const SINGLE_WRITER: u32 = 9;
-/// Introduced ResourceQuotas and ExposurePolicies.
-pub const TENANCY: u32 = 7;
-/// Introduced restrictions on endpoints, forwarding modes and address sharing, the address quota, and allocation within
-/// ExposurePolicies.
-pub const TENANT_ISOLATION: u32 = 8;
+/// Introduced the sharing of addresses by the allocator, and the addresses of deleted Gateways in the history.
+pub const SHARED_ADDRESSES: u32 = 10;
+/// Introduced the default passive check of UDP routes, the cause EndpointsEjected, and the NTP health check.
+pub const UDP_EJECTION: u32 = 10;
+/// Introduced one writer for all Backends that share a server, leases that outlive their Backend, switchovers that ignore the wall clock,
+/// the election of writers by the nodes that reach them, and `tls` in a Galera check.
+pub const WRITER_GROUPS: u32 = 10;

@@ -40,7 +40,7 @@ pub struct Check {
     pub proxy: Option<ProxyVersion>,
     /// The probe to run.
     pub probe: Probe,
-    /// The settings of cluster level 8.
+    /// Further settings.
     #[serde(default, skip_serializing_if = "is_default")]
     pub options: CheckOptions,
 }

@@ -7,7 +7,7 @@ use guideway_resources::resource::PolicyRule;
 /// The names of the built-in roles, most privileged first.
 pub const BUILT_IN_ROLES: [&str; 5] = ["cluster-admin", "admin", "edit", "view", "operator"];
 
-/// One more built-in role, from `State::MONITORING` on. It reads `/metrics` and nothing else.
+/// One more built-in role, from `level::MONITORING` on. It reads `/metrics` and nothing else.
 pub const MONITORING_ROLE: &str = "system:monitoring";
 
 /// One more built-in role, from level 10 on: an operator who may also change routes and Backends.
@@ -197,7 +197,7 @@ fn is_configuration(kind: Kind) -> bool {
 fn by_group(verbs: &[&str], level: u32, wanted: impl Fn(Kind) -> bool) -> Vec<PolicyRule> {
     let mut rules: Vec<PolicyRule> = Vec::new();
     for info in Kind::all()
-        .filter(|kind| kind.level() <= level.max(level::OLDEST_LEVEL) && wanted(*kind))
+        .filter(|kind| kind.level() <= level.max(level::OLDEST) && wanted(*kind))
         .map(Kind::info)
     {
         match rules.iter_mut().find(|rule| rule.api_groups == [info.group]) {

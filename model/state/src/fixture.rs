@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use guideway_plan::node::{BindAddress, BindFailure, BindResult, Incarnation, NodeId, NodeInfo, Protocol, SocketKey};
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::meta::{Condition, ConditionStatus, Uid, UnixMillis};
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{
@@ -39,7 +40,7 @@ pub(crate) struct World {
 }
 
 pub(crate) fn facts(name: &str) -> NodeInfo {
-    facts_at(State::LEVEL, name)
+    facts_at(level::CURRENT, name)
 }
 
 pub(crate) fn facts_at(level: u32, name: &str) -> NodeInfo {
@@ -56,7 +57,7 @@ pub(crate) fn facts_at(level: u32, name: &str) -> NodeInfo {
 }
 
 pub(crate) fn init_cluster() -> Command {
-    init_cluster_at(State::LEVEL)
+    init_cluster_at(level::CURRENT)
 }
 
 pub(crate) fn init_cluster_at(level: u32) -> Command {
@@ -70,7 +71,7 @@ pub(crate) fn init_cluster_at(level: u32) -> Command {
 
 impl World {
     pub(crate) fn new() -> World {
-        World::at_level(State::LEVEL)
+        World::at_level(level::CURRENT)
     }
 
     /// A cluster whose nodes support `level`.

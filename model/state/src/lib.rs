@@ -24,6 +24,7 @@ mod fixture;
 pub mod history;
 pub mod impact;
 pub mod inventory;
+pub mod level_changes;
 pub mod naming;
 pub mod outcome;
 pub mod plan;

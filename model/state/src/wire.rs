@@ -8,18 +8,8 @@ use serde_json::Value;
 
 use crate::command::Proposal;
 
-/// The version that is written at cluster level 6.
-const LEVEL_6_VERSION: u8 = 1;
-
-/// The version that is written at cluster level 7.
-const LEVEL_7_VERSION: u8 = 2;
-/// The version at cluster level 8.
-const LEVEL_8_VERSION: u8 = 3;
-/// The version at cluster level 9.
-const LEVEL_9_VERSION: u8 = 4;
-
-/// The version that is written at the newest level. The JSON is the same; the number stops older binaries.
-const VERSION: u8 = 5;
+/// The JSON is the same in all versions; the number stops older binaries.
+const VERSION: u8 = level::release(level::CURRENT).log;
 
 /// A log entry that cannot be applied by this binary.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -56,19 +46,12 @@ pub enum WireError {
 
 /// Writes a proposal in the version that every release reads.
 pub fn encode_proposal(proposal: &Proposal) -> Vec<u8> {
-    encode_proposal_at(level::OLDEST_LEVEL, proposal)
+    encode_proposal_at(level::OLDEST, proposal)
 }
 
 /// Writes a proposal for the log of a cluster at this level.
 pub fn encode_proposal_at(level: u32, proposal: &Proposal) -> Vec<u8> {
-    let version = match level {
-        ..=6 => LEVEL_6_VERSION,
-        7 => LEVEL_7_VERSION,
-        8 => LEVEL_8_VERSION,
-        9 => LEVEL_9_VERSION,
-        10.. => VERSION,
-    };
-    let mut bytes = vec![version];
+    let mut bytes = vec![level::release(level).log];
     // Fails only for map keys that JSON cannot write, and commands have none. The decoder would reject the partial
     // output.
     if let Err(error) = serde_json::to_writer(&mut bytes, proposal) {
@@ -83,7 +66,7 @@ pub fn encode_proposal_at(level: u32, proposal: &Proposal) -> Vec<u8> {
 /// If the entry is corrupt, or from a newer binary.
 pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal, WireError> {
     let (version, json) = bytes.split_first().ok_or(WireError::Empty)?;
-    if !(LEVEL_6_VERSION..=VERSION).contains(version) {
+    if !(level::release(level::OLDEST).log..=VERSION).contains(version) {
         return Err(WireError::UnknownVersion {
             found: *version,
             known: VERSION,

@@ -91,7 +91,6 @@ fn check(level: u32, wire_version: u8) {
                 wire::encode_proposal_at(level, &proposal) == bytes,
                 "{place} is encoded differently now"
             );
-            assert_eq!(state.check_level(&proposal.command), Ok(()), "{place}");
             let outcome = state.apply(proposal);
             assert!(
                 digest(&outcome, &state) == expected,

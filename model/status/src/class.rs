@@ -1,5 +1,6 @@
 //! Status of a GatewayClass.
 
+use guideway_resources::level;
 use guideway_resources::resource::{CONTROLLER_NAME, GatewayClass, GatewayClassStatus, SupportedFeature};
 
 use crate::condition::{ACCEPTED, Derived, SUPPORTED_VERSION, Stamp, merge};
@@ -24,7 +25,7 @@ const FEATURES: [&str; 12] = [
     "UDPRoute",
 ];
 
-/// Features that `State::ENFORCED_SETTINGS` adds.
+/// Features that `level::ENFORCED_SETTINGS` adds.
 const TLS_FEATURES: [&str; 3] = [
     "GatewayBackendClientCertificate",
     "GatewayFrontendClientCertificateValidation",
@@ -55,7 +56,7 @@ pub fn derive(state: &dyn StateView, class: &GatewayClass, stamp: Stamp) -> Gate
         ),
         Some(message) => Derived::fails(ACCEPTED, "InvalidParameters", message),
     };
-    let minor = if state.level() >= guideway_resources::level::KUBERNETES_DIRECT_RETURN {
+    let minor = if state.level() >= level::KUBERNETES_DIRECT_RETURN {
         7
     } else {
         6

@@ -182,7 +182,7 @@ pub trait StateView {
         self.get(to).is_some_and(|object| source_of(object.meta()) != own)
     }
 
-    /// Whether the cluster has reached `State::ENFORCED_SETTINGS`.
+    /// Whether the cluster has reached `level::ENFORCED_SETTINGS`.
     fn enforces_settings(&self) -> bool {
         self.level() >= level::ENFORCED_SETTINGS
     }

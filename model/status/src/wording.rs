@@ -130,5 +130,5 @@ pub fn update_causes(state: &dyn StateView, mut causes: Vec<validation::Cause>) 
 }
 
 fn is_level_6(state: &dyn StateView) -> bool {
-    state.level() <= level::OLDEST_LEVEL
+    state.level() <= level::OLDEST
 }

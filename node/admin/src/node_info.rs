@@ -3,7 +3,7 @@
 use guideway_config::Config;
 use guideway_consensus::Names;
 use guideway_plan::node::NodeInfo;
-use guideway_state::State;
+use guideway_resources::level;
 
 /// Version of this binary.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -25,7 +25,7 @@ pub fn node_info(config: &Config) -> NodeInfo {
         metrics_url: format!("http://{}/metrics", config.metrics_listen),
         data_address: config.data.address,
         version: VERSION.to_owned(),
-        level: State::LEVEL,
+        level: level::CURRENT,
         witness: false,
     }
 }

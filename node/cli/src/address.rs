@@ -8,7 +8,6 @@ use guideway_client::addresses::{GROUP, correct_holders, failures, list};
 use guideway_client::nodes::nodes;
 use guideway_client::{self as client, Access, Client, RequestError};
 use guideway_resources::resource::{AddressUserKind, FloatingAddress, MoveReport};
-use guideway_state::State;
 use guideway_system::text::{columns, terminal};
 use hyper::StatusCode;
 use serde_json::{Value, json};
@@ -117,11 +116,10 @@ pub(crate) fn rows(addresses: &[FloatingAddress]) -> String {
     columns::aligned(&rows, "") + &super::problems::grouped(problems)
 }
 
-/// Waits for the report of the move that `moved` shows. Empty if the cluster makes none, or none in time.
+/// Waits for the report of the move that `moved` shows. Empty if none comes in time.
 async fn report(client: &Client, path: &str, moved: &Value) -> String {
-    let level = nodes(client).await.ok().and_then(|nodes| nodes.first()?.cluster_level);
     let deadline = Instant::now() + REPORT_DEADLINE;
-    while level.is_none_or(|level| level >= State::REPORTS.into()) && Instant::now() < deadline {
+    while Instant::now() < deadline {
         let mut now = client.get(path).await.unwrap_or_else(|_| moved.clone());
         if now["status"]["epoch"] != moved["status"]["epoch"] {
             break;

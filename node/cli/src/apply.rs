@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use guideway_client::change_set;
 use guideway_client::{self as client, Access, Client, RequestError};
 use guideway_resources::Kind;
 use serde_json::{Value, json};
@@ -205,7 +204,8 @@ async fn send(client: &Client, manifests: &[Manifest], options: Options<'_>) -> 
         if options.dry_run { "&dryRun=All" } else { "" },
     );
     // An exported file overrides the commands that created its objects.
-    let response = change_set::post(client, &path, set, &[guideway_expose::MANAGER, pool::MANAGER]).await;
+    set["spec"]["forceManagers"] = json!([guideway_expose::MANAGER, pool::MANAGER]);
+    let response = client.post_warned(&path, &set).await;
     let (mut response, warnings) = response.map_err(|error| refused(error, manifests))?;
     Ok(Sent {
         status: response["status"].take(),

@@ -2,8 +2,8 @@
 
 use clap::{Args, Subcommand};
 use guideway_admin::membership;
-use guideway_consensus::{Finalized, RotatedKeys, Rotation};
-use guideway_state::State;
+use guideway_consensus::{FinalizeMode, Finalized, RotatedKeys, Rotation};
+use guideway_resources::level;
 
 use super::exit::Failure;
 use super::output::print;
@@ -38,9 +38,12 @@ pub(super) struct RotateKeysArgs {
 pub(super) struct FinalizeArgs {
     #[command(flatten)]
     config: ConfigArg,
-    /// Check that every member is ready, without changing anything
+    /// Check that every member is ready, and list the listeners and routes whose behaviour would change
     #[arg(long)]
     dry_run: bool,
+    /// Finalize even if that changes the behaviour of listeners or routes
+    #[arg(long)]
+    accept_changes: bool,
 }
 
 /// Runs the command.
@@ -84,13 +87,26 @@ async fn rotate_keys(args: RotateKeysArgs) -> Result<(), Failure> {
 
 async fn finalize(args: FinalizeArgs) -> Result<(), Failure> {
     let node = membership::local_client(&load(&args.config.config)?)?;
-    let Finalized { from, to } = node.finalize(args.dry_run).await?;
-    let version = State::first_version_of(to).unwrap_or_default();
-    print(&if from == to {
-        format!("the cluster is at level {to} already; nothing to finalize\n")
-    } else if args.dry_run {
+    let mode = match (args.dry_run, args.accept_changes) {
+        (true, _) => FinalizeMode::DryRun,
+        (false, false) => FinalizeMode::RefuseChanges,
+        (false, true) => FinalizeMode::AcceptChanges,
+    };
+    let Finalized { from, to, changes } = node.finalize(mode).await?;
+    if from == to {
+        return print(&format!("the cluster is at level {to} already; nothing to finalize\n"));
+    }
+    let mut text = if args.dry_run {
         format!("every member is ready; finalizing would raise the cluster level from {from} to {to} (dry run)\n")
     } else {
+        let version = level::release(to).version;
         format!("cluster level raised from {from} to {to}; every node needs Guideway {version} or newer from now on\n")
-    })
+    };
+    text += match (changes.is_empty(), args.dry_run) {
+        (true, _) => "No listener or route changes its behaviour.\n",
+        (false, true) => "These listeners and routes would change, so finalizing needs --accept-changes:\n",
+        (false, false) => "These listeners and routes have changed:\n",
+    };
+    text.extend(changes.iter().map(|change| format!("{change}\n")));
+    print(&text)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
-use guideway_client::change_set::delete_atomically;
+use guideway_client::change_set::delete_all;
 use guideway_client::discovery::{self, Resource};
 use guideway_client::list::DEFAULT_LIMIT;
 use guideway_client::{self as client, Client, RequestError};
@@ -84,15 +84,13 @@ pub(super) async fn execute(client: &Client, args: &DeleteArgs) -> Result<(), Fa
     let mut refusals = Vec::new();
     while !stored.is_empty() {
         let mut batch: Vec<Target<'_>> = stored.drain(..stored.len().min(MAX_TOGETHER)).collect();
-        if delete_together(client, args, &mut batch, &mut refusals).await? {
-            for target in batch.drain(..) {
-                print(&format!(
-                    "{} deleted{suffix}\n",
-                    target.resource.reference(&target.name)
-                ))?;
-            }
+        delete_together(client, args, &mut batch, &mut refusals).await?;
+        for target in batch {
+            print(&format!(
+                "{} deleted{suffix}\n",
+                target.resource.reference(&target.name)
+            ))?;
         }
-        targets.append(&mut batch);
     }
     for target in targets {
         let path = target.resource.object(&target.namespace, &target.name);
@@ -121,18 +119,20 @@ pub(super) async fn execute(client: &Client, args: &DeleteArgs) -> Result<(), Fa
     }
 }
 
-/// Deletes the targets in one change. As with kubectl, one that is refused does not keep the others: it moves to `refusals`. Returns
-/// false if the server is too old.
+/// Deletes the targets in one change. As with kubectl, one that is refused does not keep the others: it moves to `refusals`.
 async fn delete_together(
     client: &Client,
     args: &DeleteArgs,
     targets: &mut Vec<Target<'_>>,
     refusals: &mut Vec<String>,
-) -> Result<bool, DeleteError> {
+) -> Result<(), DeleteError> {
     loop {
         let references: Vec<Value> = targets.iter().map(Target::reference).collect();
-        let error = match delete_atomically(client, &references, args.dry_run).await {
-            Ok(warnings) => return Ok(warnings.inspect(|warnings| client::warn(warnings)).is_some()),
+        let error = match delete_all(client, &references, args.dry_run).await {
+            Ok(warnings) => {
+                client::warn(&warnings);
+                return Ok(());
+            }
             Err(error) => error,
         };
         let message = error.message();

@@ -130,10 +130,9 @@ async fn listener_sources(api: &Client, floating: &[FloatingAddress]) -> Result<
     Ok(&addresses & &used.filter_map(|text| text.as_str()?.parse().ok()).collect())
 }
 
-/// Empty if an older node does not serve floating addresses, or an older role may not list them.
+/// Empty if the user's role may not list floating addresses.
 async fn floating_addresses(api: &Client) -> Result<Vec<FloatingAddress>, RequestError> {
     match client::addresses::list(api).await {
-        Err(error) if error.has_status(StatusCode::NOT_FOUND) => Ok(Vec::new()),
         Err(error) if error.has_status(StatusCode::FORBIDDEN) => {
             client::warn(&["NAT source addresses, if any, are omitted: you may not list floatingaddresses".to_owned()]);
             Ok(Vec::new())

@@ -3,7 +3,6 @@
 mod acme;
 mod readiness;
 mod request;
-mod sharing;
 
 use std::time::Duration;
 
@@ -191,7 +190,7 @@ impl ExposeArgs {
 
 /// The manifests as YAML: those of an update if the cluster has the service, and otherwise those of the flags alone.
 pub(super) async fn dry_run(client: Option<&Client>, args: &ExposeArgs) -> Result<String, ExposeError> {
-    let alone = request::plan(args, &[]).map(|plan| plan.objects);
+    let alone = request::plan(args).map(|plan| plan.objects);
     let preview = match client {
         Some(client) if request::exists(client, args).await => Some(request::send(client, args, true).await),
         _ => None,
@@ -234,10 +233,7 @@ fn report(args: &ExposeArgs, written: &Written, suffix: &str) {
 
 /// Applies the objects and waits until they serve. Returns the addresses, one a line.
 pub(super) async fn execute(client: &Client, args: &ExposeArgs) -> Result<String, ExposeError> {
-    let written = match request::send(client, args, false).await {
-        Err(ExposeError::Rejected { problem }) => sharing::share(client, args, problem).await?,
-        written => written?,
-    };
+    let written = request::send(client, args, false).await?;
     report(args, &written, "");
     if args.no_wait {
         return Ok(String::new());
@@ -261,7 +257,7 @@ pub(super) async fn execute(client: &Client, args: &ExposeArgs) -> Result<String
         super::survival::answer(route)
     ));
     let name = ["namespace", "name"].map(|field| route["metadata"][field].as_str().unwrap_or_default());
-    // An older node, or a role without statistics, leaves the notice out.
+    // A role without statistics leaves the notice out.
     let unfiltered = super::firewall::unfiltered_routes(client, Some(name.into())).await;
     super::firewall::notice(&unfiltered.unwrap_or_default())
         .lines()

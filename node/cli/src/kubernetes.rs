@@ -161,14 +161,11 @@ async fn connect(client: &Client, args: &ConnectArgs, kubeconfig: &str) -> Resul
         [] => kept(Setting::Namespaces, "namespaces").unwrap_or_else(|| json!([])),
         namespaces => json!(namespaces),
     };
-    let mut spec = json!({"kubeconfigSecretRef": secret, "endpoints": endpoints, "namespaces": namespaces});
-    // Older nodes refuse these fields, so they are sent only when they are in use.
     let adopts = args.services_without_class || kept(Setting::ServicesWithoutClass, "servicesWithoutClass").is_some();
-    for (field, value) in [("servicesWithoutClass", adopts), ("disconnect", false)] {
-        if value || stored["spec"].get(field).is_some() {
-            spec[field] = json!(value);
-        }
-    }
+    let spec = json!({
+        "kubeconfigSecretRef": secret, "endpoints": endpoints, "namespaces": namespaces,
+        "servicesWithoutClass": adopts, "disconnect": false,
+    });
     let objects = json!([
         {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}},
         {

@@ -29,10 +29,6 @@ pub(super) struct RolloutArgs {
 /// Why a change that was written is not served.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RolloutError {
-    #[error(
-        "the change is written, but this node cannot verify it; use a node that is up to date and runs version 0.3.0 or later"
-    )]
-    Unsupported,
     #[error("{cause}\nThis command made no revision, so there is nothing to undo.")]
     Unchanged { cause: String },
     #[error("{cause}\nThe change stays in force. To undo it, run `guideway rollback --only {revision}`.")]
@@ -58,7 +54,7 @@ pub(super) async fn follow(client: &Client, args: &RolloutArgs, status: &Value) 
     if !(args.wait || args.rollback_on_failure) {
         return Ok(());
     }
-    let spec = status.get("rollout").ok_or(RolloutError::Unsupported)?;
+    let spec = &status["rollout"];
     let verdict = match status.get("losses") {
         Some(losses) => Ok(Err(lines(losses))),
         None => wait::until(Some(args.timeout), || review(client, spec)).await,

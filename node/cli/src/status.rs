@@ -12,7 +12,6 @@ use guideway_client::nodes::{NodeRow, Staleness, items, nodes};
 use guideway_client::{Access, Client, RequestError};
 use guideway_dataplane::Driver;
 use guideway_resources::resource::FloatingAddress;
-use guideway_state::State;
 use guideway_system::text::columns;
 use serde::Serialize;
 use serde_json::Value;
@@ -80,15 +79,9 @@ pub(crate) async fn fetch(access: Access) -> Result<Report, StatusError> {
     let mut addresses = guideway_client::addresses::visible(&client).await?;
     guideway_client::addresses::correct_holders(&mut addresses, &nodes);
     let mut survival = Vec::new();
-    // Below that level a forwarded route looks like a proxied one.
-    if (nodes.iter()).any(|node| {
-        node.cluster_level
-            .is_some_and(|level| level >= u64::from(State::AUTO_FORWARDING))
-    }) {
-        for routes in survival::ROUTES {
-            let list = client.get(&format!("{GATEWAY_API}/{routes}?resourceVersion=0")).await;
-            survival.extend(survival::of_list(&if_available(list)?));
-        }
+    for routes in survival::ROUTES {
+        let list = client.get(&format!("{GATEWAY_API}/{routes}?resourceVersion=0")).await;
+        survival.extend(survival::of_list(&if_available(list)?));
     }
     let backends = if_available(client.get(&format!("{GROUP}/backends?resourceVersion=0")).await)?;
     let mut report = Report {
@@ -106,11 +99,11 @@ pub(crate) async fn fetch(access: Access) -> Result<Report, StatusError> {
             .cloned()
             .collect(),
     };
-    report.all_problems = if_available(listed.map(Some))?.unwrap_or_else(|| list::of_older_node(&report));
+    report.all_problems = if_available(listed.map(Some))?.unwrap_or_else(|| list::without_statistics(&report));
     Ok(report)
 }
 
-/// Empty where the node is of an older version, or the user's role does not include the resource.
+/// Empty where the user's role does not include the resource.
 fn if_available<T: Default>(result: Result<T, RequestError>) -> Result<T, RequestError> {
     match result {
         Err(error @ RequestError::Refused { .. }) if !error.is_transient() => Ok(T::default()),

@@ -39,7 +39,7 @@ pub(super) fn pending_step(route: &Value) -> Option<&str> {
     unknown.map(message)
 }
 
-/// The answers for the attached routes of a list. The cluster must have the level from which forwarded routes have the condition.
+/// The answers for the attached routes of a list.
 pub(super) fn of_list(list: &Value) -> impl Iterator<Item = RouteSurvival> {
     let has = |route: &Value, name: &'static str| conditions(route, name).any(|found| found["status"] == "True");
     let attached = items(list).filter(move |route| has(route, ACCEPTED));

@@ -11,7 +11,6 @@ use guideway_client::{Access, Client, RequestError};
 use guideway_plan::session::Network;
 use guideway_system::signals::Stop;
 use guideway_system::text::duration;
-use hyper::StatusCode;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -68,8 +67,6 @@ enum Protocol {
 pub(super) enum TraceError {
     #[error("{}", .0.message())]
     Request(RequestError),
-    #[error("this node's version cannot trace; name an upgraded node with --server URL")]
-    Unsupported,
     #[error("no node started the trace; wait for another trace to end")]
     Refused,
     #[error("cannot write to standard output: {0}")]
@@ -88,13 +85,7 @@ struct Trace {
 pub(super) async fn execute(access: Access, args: &TraceArgs) -> Result<(), TraceError> {
     let mut signals = Stop::listen().map_err(TraceError::Signals)?;
     let (mut trace, mut printer) = (Trace::new(access, args), Printer::new(args.output, args.count));
-    let first = trace
-        .poll(false)
-        .await
-        .map_err(|error| match error.has_status(StatusCode::NOT_FOUND) {
-            true => TraceError::Unsupported,
-            false => TraceError::Request(error),
-        })?;
+    let first = trace.poll(false).await.map_err(TraceError::Request)?;
     printer.print(&first)?;
     if printer.is_refused() {
         return Err(TraceError::Refused);

@@ -17,11 +17,11 @@ pub async fn list(client: &Client) -> Result<Vec<FloatingAddress>, RequestError>
     Ok(addresses)
 }
 
-/// [`list`], but empty where the node is of an older version or the user's role does not include floating addresses.
+/// [`list`], but empty where the user's role does not include floating addresses.
 pub async fn visible(client: &Client) -> Result<Vec<FloatingAddress>, RequestError> {
     match list(client).await {
         Err(RequestError::Refused {
-            status: StatusCode::NOT_FOUND | StatusCode::FORBIDDEN,
+            status: StatusCode::FORBIDDEN,
             ..
         }) => Ok(Vec::new()),
         listed => listed,

@@ -1,11 +1,10 @@
 //! Applies or deletes several objects atomically, as one ChangeSet.
 
 use guideway_system::text::percent::encoded;
-use hyper::StatusCode;
 use serde_json::{Value, json};
 
 use crate::addresses::GROUP;
-use crate::{Client, RequestError, discovery};
+use crate::{Client, RequestError};
 
 /// A server-side apply of several objects.
 pub struct ChangeSet<'a> {
@@ -23,7 +22,7 @@ pub struct Applied {
     /// `created`, `configured` or `unchanged`, and the object with its status; in the order of the request.
     pub objects: Vec<(String, Value)>,
     pub warnings: Vec<String>,
-    /// The spec of the RolloutReview that verifies it; null for a dry run, and from version 0.2.0.
+    /// The spec of the RolloutReview that verifies it; null for a dry run.
     pub rollout: Value,
 }
 
@@ -42,58 +41,15 @@ impl Applied {
     }
 }
 
-/// Deletes objects atomically, and returns the warnings. Version 0.2.0 can delete them only one by one.
+/// Deletes objects atomically, and returns the warnings.
 pub async fn delete_all(client: &Client, references: &[Value], dry_run: bool) -> Result<Vec<String>, RequestError> {
-    if let Some(warnings) = delete_atomically(client, references, dry_run).await? {
-        return Ok(warnings);
-    }
-    let (resources, mut warnings) = (discovery::resources(client).await?, Vec::new());
-    for reference in references {
-        let [namespace, name] =
-            ["namespace", "name"].map(|field| reference["metadata"][field].as_str().unwrap_or_default());
-        for resource in resources.iter().filter(|resource| reference["kind"] == resource.kind) {
-            let path = resource.object(namespace, name) + if dry_run { "?dryRun=All" } else { "" };
-            warnings.extend(client.delete(&path).await?.1);
-        }
-    }
-    Ok(warnings)
-}
-
-/// Like [`delete_all`]; `None` if the server cannot.
-pub async fn delete_atomically(
-    client: &Client,
-    references: &[Value],
-    dry_run: bool,
-) -> Result<Option<Vec<String>>, RequestError> {
     if references.is_empty() {
-        return Ok(Some(Vec::new()));
+        return Ok(Vec::new());
     }
     let set = json!({"metadata": {"name": "delete"}, "spec": {"deletions": references}});
     let query = if dry_run { "&dryRun=All" } else { "" };
     let path = format!("{GROUP}/namespaces/default/changesets?fieldValidation=Strict{query}");
-    match client.post_warned(&path, &set).await {
-        Err(error) if is_unknown_field(&error) => Ok(None),
-        response => Ok(Some(response?.1)),
-    }
-}
-
-/// Sends a ChangeSet, and after a conflict again with `forceManagers`, a field that version 0.3.0 does not know.
-pub async fn post(
-    client: &Client,
-    path: &str,
-    mut set: Value,
-    force_managers: &[&str],
-) -> Result<(Value, Vec<String>), RequestError> {
-    let conflict = match client.post_warned(path, &set).await {
-        Err(error) if error.is_conflict() && !force_managers.is_empty() => error,
-        response => return response,
-    };
-    set["spec"]["forceManagers"] = json!(force_managers);
-    (client.post_warned(path, &set).await).map_err(|error| if is_unknown_field(&error) { conflict } else { error })
-}
-
-fn is_unknown_field(error: &RequestError) -> bool {
-    error.has_status(StatusCode::BAD_REQUEST) && error.message().contains("unknown field")
+    Ok(client.post_warned(&path, &set).await?.1)
 }
 
 impl ChangeSet<'_> {
@@ -103,50 +59,28 @@ impl ChangeSet<'_> {
 
     /// Like [`ChangeSet::apply`], and deletes objects in the same revision.
     pub async fn apply_and_delete(&self, client: &Client, references: &[Value]) -> Result<Applied, RequestError> {
-        self.send(client, references, "", &[]).await
+        self.send(client, references, "").await
     }
 
     /// What [`ChangeSet::apply`] would return; writes nothing.
     pub async fn dry_run(&self, client: &Client) -> Result<Applied, RequestError> {
-        self.send(client, &[], "&dryRun=All", &[]).await
+        self.send(client, &[], "&dryRun=All").await
     }
 
-    /// Like [`ChangeSet::apply_and_delete`] or its dry run, and takes conflicting fields from these managers.
-    pub async fn take_over(
-        &self,
-        client: &Client,
-        references: &[Value],
-        managers: &[&str],
-        dry_run: bool,
-    ) -> Result<Applied, RequestError> {
-        let query = if dry_run { "&dryRun=All" } else { "" };
-        self.send(client, references, query, managers).await
-    }
-
-    async fn send(
-        &self,
-        client: &Client,
-        deletions: &[Value],
-        query: &str,
-        managers: &[&str],
-    ) -> Result<Applied, RequestError> {
-        let mut set = json!({
+    async fn send(&self, client: &Client, deletions: &[Value], query: &str) -> Result<Applied, RequestError> {
+        let set = json!({
             "apiVersion": "guideway.dev/v1alpha1",
             "kind": "ChangeSet",
             "metadata": { "name": self.manager },
-            "spec": { "objects": self.objects },
+            "spec": { "objects": self.objects, "deletions": deletions },
         });
-        // Version 0.2.0 does not know the field.
-        if !deletions.is_empty() {
-            set["spec"]["deletions"] = json!(deletions);
-        }
         let path = format!(
             "{GROUP}/namespaces/{}/changesets?fieldValidation=Strict&fieldManager={}&force={}{query}",
             encoded(self.namespace),
             self.manager,
             self.force,
         );
-        let (response, warnings) = post(client, &path, set, managers).await.map_err(|error| match error {
+        let (response, warnings) = client.post_warned(&path, &set).await.map_err(|error| match error {
             RequestError::Refused { url, status, message } => RequestError::Refused {
                 url,
                 status,

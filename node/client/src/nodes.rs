@@ -27,9 +27,9 @@ pub struct NodeRow {
     /// The host of its peer address.
     pub(crate) peer_host: Option<String>,
     pub version: Option<String>,
-    /// Highest cluster level that its binary supports; `None` if the queried node is too old to say.
+    /// Highest cluster level that its binary supports.
     pub supported_level: Option<u64>,
-    /// The level in force; likewise.
+    /// The level in force.
     pub cluster_level: Option<u64>,
     /// `None` if the node did not respond.
     pub applied_index: Option<u64>,

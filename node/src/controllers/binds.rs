@@ -107,16 +107,14 @@ impl BindReporter {
             .node(node)
             .filter(|record| record.incarnation == Some(incarnation))?;
         // Before the binds, so that a Gateway whose address nobody has is not Programmed for a moment.
-        if state.level() >= State::NONLOCAL_ADDRESSES {
-            let unannounced = (actual.addresses.iter().copied()).filter(|address| !state.is_announced(*address));
-            let addresses = locality.nonlocal(unannounced.collect());
-            if addresses != *record.nonlocal_addresses {
-                return Some(Command::ReportNonlocal {
-                    node,
-                    incarnation,
-                    addresses,
-                });
-            }
+        let unannounced = (actual.addresses.iter().copied()).filter(|address| !state.is_announced(*address));
+        let addresses = locality.nonlocal(unannounced.collect());
+        if addresses != *record.nonlocal_addresses {
+            return Some(Command::ReportNonlocal {
+                node,
+                incarnation,
+                addresses,
+            });
         }
         if (actual.confirmed_by.as_ref()).is_some_and(|known| known.binds.ptr_eq(&record.binds)) {
             return None;

@@ -68,8 +68,7 @@ impl Diagnosis {
         };
         let (mut forwarded, dropped) = tokio::task::spawn_blocking(ask).await.unwrap_or_default();
         proxied.damp(&mut forwarded);
-        let has_own_words = self.data_path.state().level() >= State::SURVIVAL_COUNTS;
-        let dropped = (self.data_path.plan()).map(|plan| blocked_clients::findings(&plan, &dropped, has_own_words));
+        let dropped = (self.data_path.plan()).map(|plan| blocked_clients::findings(&plan, &dropped));
         let mut found = detector.findings();
         for (subject, findings) in forwarded {
             found.entry(subject).or_default().extend(findings);
@@ -94,9 +93,10 @@ impl Diagnosis {
                 finding(Cause::PortBlocked, detail),
             )
         });
-        let plan =
-            (self.data_path.plan()).filter(|_| self.data_path.state().level() >= Cause::EndpointsEjected.level());
-        let ejected = plan.map(|plan| ejected::findings(&plan, &self.data_plane.ejections()));
+        let ejected = self
+            .data_path
+            .plan()
+            .map(|plan| ejected::findings(&plan, &self.data_plane.ejections()));
         let loops = self.loops.borrow().findings();
         for (subject, finding) in loops
             .into_iter()

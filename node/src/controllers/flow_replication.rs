@@ -36,8 +36,7 @@ pub(crate) async fn run(consensus: Consensus, replicas: Arc<FlowReplicas>) {
             Some(peer) = streams.next() => drop(served.remove(&peer)),
             _ = ticks.tick() => {
                 let state = states.borrow().state.clone();
-                // Older nodes can decode neither the stream nor the reason `replica` in a session listing.
-                if state.level() >= State::QUIC && state.serving_nodes().nth(1).is_some() {
+                if state.serving_nodes().nth(1).is_some() {
                     let wake = changes.clone();
                     replicas.enable(move || wake.send_replace(()));
                     let new = state.serving_nodes().map(|(peer, _)| peer).filter(|peer| served.insert(*peer));

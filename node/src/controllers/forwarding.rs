@@ -36,17 +36,6 @@ const NAME_LIFETIME: Duration = Duration::from_secs(30);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 const OLD_PROCESS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Binaries that support this cluster level exchange probes, whatever level the cluster has.
-const PROBING_LEVEL: u32 = 8;
-
-/// From this cluster level on, every node can continue a connection that began with a SYN cookie.
-const SYN_COOKIE_LEVEL: u32 = 8;
-
-/// Before this cluster level, replication records are exactly those of version 0.2.0.
-const SPREAD_RECORDS_LEVEL: u32 = 8;
-/// Before this cluster level, a peer would take the record of a path MTU for a flow.
-const PATH_MTU_LEVEL: u32 = 9;
-
 pub(crate) fn forwarder_config(config: &Config, node: NodeId, replicates: bool) -> guideway_forwarding::Config {
     guideway_forwarding::Config {
         node,
@@ -149,31 +138,20 @@ pub(crate) async fn follow(
         // Most log entries are pins, which change neither objects nor members.
         let members: Vec<(NodeId, bool)> = state.nodes().map(|(member, record)| (member, record.live)).collect();
         let is_liveness_confirmed = super::cluster_limits::is_liveness_confirmed(&consensus, &state);
-        let inputs = Some((
-            state.revision(),
-            state.level(),
-            members,
-            view.clone(),
-            is_liveness_confirmed,
-        ));
+        let inputs = Some((state.revision(), members, view.clone(), is_liveness_confirmed));
         let cluster = (known != inputs).then(|| Cluster {
             is_liveness_confirmed,
             ..cluster(&state, node, &view, &resolved)
         });
         known = inputs;
         let own = Arc::clone(&forwarding);
-        let cookie_secret = (state.level() >= SYN_COOKIE_LEVEL).then(|| keyrings.borrow().active().syn_cookie_secret());
+        let cookie_secret = keyrings.borrow().active().syn_cookie_secret();
         let update = move || {
-            follow_level(&own, &state);
             if let Some(cluster) = cluster {
                 own.forwarder.set_announcers(announcers(&state, node));
                 own.forwarder.set_cluster(cluster);
                 own.update_failures();
             }
-            let probing = state
-                .serving_nodes()
-                .filter(|(_, record)| record.facts.level >= PROBING_LEVEL);
-            own.forwarder.set_probing_peers(probing.map(|(peer, _)| peer).collect());
             own.forwarder.set_peer_ports(peer_ports(&state));
             own.forwarder.set_pins(Arc::new(state.pins().clone()));
             own.forwarder.set_cookie_secret(cookie_secret);
@@ -210,23 +188,6 @@ async fn next_state<T>(
     states.changed().await?;
     tokio::time::sleep_until(earliest).await;
     Ok(())
-}
-
-/// Turns on what the cluster level allows.
-fn follow_level(forwarding: &Forwarding, state: &State) {
-    allow_listener_sources(forwarding, state);
-    if state.level() >= SPREAD_RECORDS_LEVEL {
-        forwarding.forwarder.spread_records();
-    }
-    if state.level() >= PATH_MTU_LEVEL {
-        forwarding.forwarder.share_path_mtus();
-    }
-}
-
-pub(crate) fn allow_listener_sources(forwarding: &Forwarding, state: &State) {
-    if state.level() >= State::AUTO_FORWARDING {
-        forwarding.forwarder.allow_listener_sources();
-    }
 }
 
 fn peer_ports(state: &State) -> BTreeMap<NodeId, u16> {

@@ -14,7 +14,7 @@ use guideway_forwarding::MoveCounts;
 use guideway_plan::NodeId;
 use guideway_plan::floating::{MoveReason, Ownership};
 use guideway_resources::resource::{LossReason, MoveReport};
-use guideway_state::{Command, State};
+use guideway_state::Command;
 use guideway_vip::View;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -138,7 +138,6 @@ impl Reporter {
             self.client.call_peer(moved.from, &request, address_use).await
         };
         let (counts, after) = tokio::join!(self.count_sessions(&moved), after);
-        let has_all_counts = self.data_path.state().level() >= State::SURVIVAL_COUNTS;
         let reports = moved.addresses.iter().map(|(address, (tenure, unserved))| {
             // The previous owner of a planned move serves until the hook has succeeded.
             let hook_time = hook_times
@@ -149,8 +148,8 @@ impl Reporter {
             let report = MoveReport {
                 unserved_milliseconds: unserved.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
                 resumed_sessions: counts.resumed,
-                unconfirmed_sessions: if has_all_counts { counts.unconfirmed } else { 0 },
-                reset_connections: if has_all_counts { counts.reset } else { 0 },
+                unconfirmed_sessions: counts.unconfirmed,
+                reset_connections: counts.reset,
                 ..of_connections(*address, tenure.reason, moved.before.as_ref(), after.as_ref())
             };
             (*address, tenure.epoch, report)
@@ -209,9 +208,7 @@ impl Reporter {
                 node,
                 reports: reports.clone(),
             };
-            if state.level() < State::REPORTS
-                || (reports.iter().all(is_recorded) && self.consensus.propose(command).await.is_ok())
-            {
+            if reports.iter().all(is_recorded) && self.consensus.propose(command).await.is_ok() {
                 return;
             }
             sleep(STEP).await;

@@ -57,7 +57,7 @@ pub(crate) async fn run(consensus: Consensus, data_path: DataPath, blocked: watc
     let (client, mut targets) = (RpcClient::new(consensus.clone()), BTreeMap::<Port, Target>::new());
     for round in 0_u64.. {
         let (state, plan) = (data_path.state(), data_path.plan());
-        let peer = next_live_node(&state, consensus.node_id()).filter(|_| state.level() >= State::REPORTS);
+        let peer = next_live_node(&state, consensus.node_id());
         let wanted = peer
             .zip(plan.as_ref())
             .map(|(peer, plan)| listeners_of(&state, plan, peer))

@@ -276,7 +276,6 @@ impl Parts for ListenerFilter {
                 .listeners
                 .retain(|listener| !refused.contains_key(&listener.socket));
         }
-        super::forwarding::allow_listener_sources(&self.forwarding, state);
         // A plan must not overtake the pins, or after a restart the first clients would go by the table.
         let pins = Arc::new(state.pins().clone());
         self.forwarding.forwarder.set_pins(pins);

@@ -22,9 +22,9 @@ use guideway_plan::traffic::{ClosedQuery, StatsQuery};
 use guideway_resources::meta::UnixMillis;
 use guideway_resources::resource::{Rebalance, RebalanceStatus};
 use guideway_resources::sealing::Sealer;
+use guideway_state::Command;
 use guideway_state::state::Applied;
 use guideway_state::user_event::{About, Act};
-use guideway_state::{Command, State};
 use tokio::sync::watch;
 
 use crate::controllers::floating::HeartbeatView;
@@ -236,10 +236,7 @@ impl Cluster for ConsensusCluster {
     fn rollout(&self, query: RolloutQuery) -> BoxFuture<'_, FoundRollout> {
         async move {
             let state = self.data_path.state();
-            // Older binaries cannot tell, so during an upgrade only the upgraded nodes are asked.
-            let nodes = state
-                .serving_nodes()
-                .filter(|(_, node)| node.live && node.facts.level >= State::CONFIRMATIONS);
+            let nodes = state.serving_nodes().filter(|(_, node)| node.live);
             let requests = nodes
                 .map(|(node, _)| (node, RpcRequest::Rollout(query.clone())))
                 .collect();

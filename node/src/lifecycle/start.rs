@@ -3,6 +3,7 @@
 mod consensus;
 mod controllers;
 mod data_path;
+mod migration;
 mod telemetry;
 mod traffic;
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use guideway_dataplane::DataPlane;
 use guideway_plan::node::Protocol;
-use guideway_state::State;
 
 use super::RpcResponse;
 use crate::data_path::DataPath;
@@ -22,7 +21,7 @@ pub(super) fn count(data_path: &DataPath, data_plane: &DataPlane, endpoints: &[S
     let answer = data_plane.count_at(endpoints);
     let is_draining = state.draining_nodes().any(|(node, _)| node == data_path.node());
     let (mut idle_at, mut idle) = (BTreeMap::new(), 0);
-    if state.level() >= State::GENTLE_DRAINS && (is_draining || answer.found.values().any(|sessions| *sessions > 0)) {
+    if is_draining || answer.found.values().any(|sessions| *sessions > 0) {
         data_plane.visit_sessions(|row| {
             if let Some(endpoint) = row.endpoint.filter(|_| row.is_answered && row.idle >= IDLE) {
                 idle += u64::from(is_draining && row.ends_with_node());

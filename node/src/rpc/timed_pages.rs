@@ -33,7 +33,7 @@ fn sort_key(row: &mut SessionRow, key: SortKey) -> &mut Duration {
     }
 }
 
-/// The query for the nodes; `None` for another order, or for a cursor that an older version has issued.
+/// The query for the nodes; `None` for another order, or for a cursor of another query.
 pub(crate) fn query(query: &SessionQuery) -> Option<SessionQuery> {
     let mut query = matches!(query.sort.key, SortKey::Age | SortKey::Idle).then(|| query.clone())?;
     if let Some(after) = &mut query.after {

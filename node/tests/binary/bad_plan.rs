@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use guideway_chaos_tests::Addresses;
-use guideway_node::config::Config;
+use guideway_config::Config;
 use guideway_node::lifecycle::Node;
 use guideway_node::parts::Parts;
 use guideway_plan::Plan;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use guideway_chaos_tests::Addresses;
-use guideway_node::client::{Access, Client};
+use guideway_client::{Access, Client};
 use rustix::process::Signal;
 use serde::Deserialize;
 use tempfile::TempDir;

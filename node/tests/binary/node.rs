@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use guideway_chaos_tests::Addresses;
 use guideway_chaos_tests::member::Member;
-use guideway_node::client::{Access, Client};
+use guideway_client::{Access, Client};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -14,7 +14,7 @@ export interface RouteSurvival {
 
 const PROXIED = "The route is proxied. Set its forwarding mode to Auto, NAT or DirectReturn to keep sessions through the loss of a node.";
 
-/** Undefined if the route has no endpoint, or is forwarded in a cluster whose level does not have the condition. */
+/** Undefined if the route has no endpoint, or is forwarded and has no condition yet. */
 export function routeSurvival(conditions: Condition[], pool: Pool | undefined): RouteSurvival | undefined {
   const condition = conditions.find((one) => one.type === SURVIVES_NODE_LOSS);
   if (condition) {

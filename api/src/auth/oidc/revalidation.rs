@@ -27,10 +27,6 @@ const INTERVAL_SECONDS: i64 = 120;
 const RETRY_SECONDS: i64 = 30;
 /// How long a session outlasts its last confirmation, while the provider or the cluster's leader does not answer.
 const UNCONFIRMED_SECONDS: i64 = 3600;
-/// From this cluster level on, every node that confirms a session also extends it.
-const BOUNDED_LEVEL: u32 = 10;
-/// From this cluster level on, no node takes a check for a sign-out.
-pub(super) const LEVEL: u32 = 9;
 
 /// Stores the refresh token in a session, and schedules its next check.
 pub(super) fn schedule(
@@ -45,10 +41,8 @@ pub(super) fn schedule(
         .seal(refresh_token.as_bytes(), session.metadata.name.as_bytes())
         .ok()?;
     (session.metadata.annotations).insert(REFRESH_TOKEN.to_owned(), hex::encode(sealed));
-    if server.cluster.watch().borrow().state.level() >= BOUNDED_LEVEL {
-        let end = now().unix_seconds + UNCONFIRMED_SECONDS;
-        (session.metadata.annotations).insert(oidc::CONFIRM_BY_ANNOTATION.to_owned(), end.to_string());
-    }
+    let end = now().unix_seconds + UNCONFIRMED_SECONDS;
+    (session.metadata.annotations).insert(oidc::CONFIRM_BY_ANNOTATION.to_owned(), end.to_string());
     let latest = now().unix_seconds + INTERVAL_SECONDS;
     set_due(session, expiry.map_or(latest, |expiry| expiry.unix_seconds.min(latest)));
     Some(())

@@ -53,8 +53,8 @@ pub(super) async fn create(server: &Server, provider: &OidcProvider, grant: Gran
         deleted.map_err(|failure| not_committed(&failure))?;
     }
     let mut session = token(provider, grant.identity)?;
-    let refresh_token = grant.refresh_token.filter(|_| state.level() >= revalidation::LEVEL);
-    if refresh_token
+    if grant
+        .refresh_token
         .and_then(|token| revalidation::schedule(server, &mut session, &token, Some(grant.expiry)))
         .is_none()
     {

@@ -3,7 +3,6 @@
 use std::fmt;
 
 use guideway_resources::ObjectKey;
-use guideway_state::State;
 use guideway_state::state::Applied;
 use guideway_status::condition::HEALTHY;
 use serde_json::{Value, json};
@@ -17,9 +16,6 @@ use crate::catalog::{Resource, Source};
 /// Holds `[up, total]` in an object while its cells are read. It is not part of any status, which would change with
 /// every probe.
 const ENDPOINTS: &str = "endpointsUp";
-
-/// Is in an object while its cells are read, if the cluster's level gives every forwarded route the survival condition.
-pub(super) const REPORTS_SURVIVAL: &str = "reportsSurvival";
 
 /// The node's latest state.
 #[derive(Clone, Default)]
@@ -53,14 +49,10 @@ impl Current {
             if let Some(counts) = state.endpoints_up(&key) {
                 object[ENDPOINTS] = json!(counts);
             }
-            if state.level() >= State::AUTO_FORWARDING {
-                object[REPORTS_SURVIVAL] = json!(true);
-            }
         }
         let cells = cells(resource, object);
         if let Value::Object(fields) = object {
             fields.shift_remove(ENDPOINTS);
-            fields.shift_remove(REPORTS_SURVIVAL);
         }
         cells
     }

@@ -5,7 +5,6 @@ use serde_json::Value;
 
 use super::Column;
 use super::cells::{aggregate_condition, items};
-use super::health::REPORTS_SURVIVAL;
 use super::kinds::{column, wide};
 
 pub(super) const SURVIVES: Column = column(
@@ -40,8 +39,5 @@ fn conditions<'a>(route: &'a Value, name: &'static str) -> impl Iterator<Item = 
 /// A route in mode Proxy has no survival condition, but neither has one without a parent or a valid backendRef.
 fn is_proxied(route: &Value) -> bool {
     let holds = |name| conditions(route, name).any(|found| found["status"] == "True");
-    route.get(REPORTS_SURVIVAL).is_some()
-        && conditions(route, SURVIVES_NODE_LOSS).next().is_none()
-        && holds(ACCEPTED)
-        && holds(RESOLVED_REFS)
+    conditions(route, SURVIVES_NODE_LOSS).next().is_none() && holds(ACCEPTED) && holds(RESOLVED_REFS)
 }

@@ -72,7 +72,7 @@ impl Commit<'_> {
         }
         let _turn = server.queue_write(caller, &command).await;
         let prediction = losses::predict(server, caller, &command).await?;
-        let command = self.authored(server, command, &prediction.effect);
+        let command = self.authored(command, &prediction.effect);
         let mut slot = server.admit_audited(caller).await?;
         let lines = || planned.iter().zip(items.iter().map(|(_, target)| *target));
         slot.begin(caller, lines().map(|(planned, target)| planned.pending_record(target)));
@@ -114,9 +114,9 @@ impl Commit<'_> {
             confirm_within_ms: Some(_),
         } = self.purpose
         {
-            command = self.authored(server, command, &ChangeEffect::default());
-            state.check_level(&command).map_err(refused)?;
+            command = self.authored(command, &ChangeEffect::default());
         }
+        state.check_level(&command).map_err(refused)?;
         let mut simulation = DryRun::begin(state, server.cluster.time());
         Ok(Written {
             objects: objects_of(simulation.outcome(command), items)?,
@@ -126,13 +126,12 @@ impl Commit<'_> {
         })
     }
 
-    fn authored(self, server: &Server, command: Command, effect: &ChangeEffect) -> Command {
+    fn authored(self, command: Command, effect: &ChangeEffect) -> Command {
         match self.purpose {
-            Purpose::Rollback(to) => authored(server, self.caller, command, to, Safeguards::default()),
+            Purpose::Rollback(to) => authored(self.caller, command, to, Safeguards::default()),
             Purpose::Change { confirm_within_ms } => {
                 let removed = effect.removed.clone();
                 authored(
-                    server,
                     self.caller,
                     command,
                     None,

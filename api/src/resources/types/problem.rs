@@ -19,7 +19,7 @@ pub(crate) struct ProblemBody {
     /// Critical if a route serves no client or the cluster accepts no change; Error if some clients fail, or would at the next failure;
     /// Warning if clients are served but something needs repair; Info for a drain.
     pub(crate) severity: ProblemSeverity,
-    /// When it began; absent if a node of an older release reports it, or the node does not answer.
+    /// When it began; absent if the node does not answer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) since: Option<Timestamp>,
     /// The revision whose confirmation dismisses it.

@@ -26,9 +26,6 @@ fn run() {
 
     let mut cluster = MixedCluster::start();
     println!("three nodes run the previous release");
-    if !cluster.forwards() {
-        println!("this kernel rejects its BPF program, so the cluster only proxies until it is finalized");
-    }
 
     // At each power cut both survivors run the other version, so the direction does not depend on which one takes over.
     cluster.upgrade(1, &new);

@@ -1,8 +1,7 @@
 //! Keeps the affinity entries of the flow table in line with the committed pins.
 //!
 //! The program follows a pin before an entry. Here a pin overwrites its entry, and an entry without one is proposed by the proxy's rule:
-//! if `affinity.replication` is `Always`, or if a Maglev table or a hold selects a different endpoint. Below cluster level 9 the
-//! entry comes first, and stays.
+//! if `affinity.replication` is `Always`, or if a Maglev table or a hold selects a different endpoint.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -139,7 +138,6 @@ impl AffinityPins {
             let has_moved = is_new && is_carrier && client.was_moved(entry);
             let version = replaces.or(has_moved.then(|| inputs.pins.last_serial())).unwrap_or(0);
             let committed = client.committed(inputs, entry.mapping.reply.source(), version);
-            let committed = committed.filter(|_| client.pools.keys().any(|pool| inputs.pins.has_versions(*pool)));
             let overwritten = committed.filter(|(_, agrees)| !agrees);
             if let Some((pinned, _)) = overwritten {
                 let reply = &mut entry.mapping.reply;

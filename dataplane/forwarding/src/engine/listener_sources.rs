@@ -14,9 +14,7 @@ use crate::abi::{FIRST_PORT, PortSpan};
 impl Inputs {
     /// Whether NAT flows to a listener's address have that address as their source.
     pub(super) fn is_listener_source(&self, address: IpAddr) -> bool {
-        self.allows_listener_sources
-            && !self.has_source_pool[usize::from(address.is_ipv4())]
-            && self.cluster.addresses.contains_key(&address)
+        !self.has_source_pool[usize::from(address.is_ipv4())] && self.cluster.addresses.contains_key(&address)
     }
 
     /// The addresses that are the source of their own NAT listeners, and that this node holds.

@@ -377,10 +377,6 @@ fn listener_flags(inputs: &Inputs, service: &Service, pool: &Pool) -> u32 {
             inputs.kernel_only.contains(&service.names.socket),
             listener_flag::KERNEL_ONLY,
         ),
-        (
-            inputs.pins.client_pools().next().is_none(),
-            listener_flag::ENTRY_BEFORE_PIN,
-        ),
     ];
     flags
         .into_iter()

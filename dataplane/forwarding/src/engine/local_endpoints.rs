@@ -31,11 +31,11 @@ impl Program {
 }
 
 impl EndpointProbes {
-    /// The results of the probes that only this node can send, for its peers. Nodes before cluster level 8 could not read them.
-    pub(super) fn local_probe_results(&self, program: &Program, inputs: &Inputs) -> BTreeMap<SocketAddr, bool> {
+    /// The results of the probes that only this node can send, for its peers.
+    pub(super) fn local_probe_results(&self, program: &Program) -> BTreeMap<SocketAddr, bool> {
         let mut results = BTreeMap::new();
         for (endpoint, has_answered) in self.results() {
-            if inputs.allows_listener_sources && program.local_delivery.endpoints.contains(&endpoint.ip()) {
+            if program.local_delivery.endpoints.contains(&endpoint.ip()) {
                 *results.entry(endpoint).or_insert(true) &= has_answered;
             }
         }

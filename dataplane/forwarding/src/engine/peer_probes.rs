@@ -164,7 +164,7 @@ impl PeerProbes {
     pub(super) fn probe_peers(&mut self, program: &mut Program, inputs: &Inputs) -> bool {
         let segments = self.update_segments(&mut program.routes, inputs);
         let peers = inputs.peers.iter();
-        let peers = peers.filter(|(node, peer)| peer.status.is_running && inputs.probing_peers.contains(node));
+        let peers = peers.filter(|(_, peer)| peer.status.is_running);
         let (mut probed, now) = (BTreeSet::new(), now());
         for (node, peer) in peers {
             let Some(address) = inputs.cluster.peers.get(node).and_then(|member| member.address) else {

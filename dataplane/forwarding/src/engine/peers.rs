@@ -57,12 +57,8 @@ impl Peer {
         (self.cursor, self.is_settled) = (None, false);
     }
 
-    /// Takes the part of a response that older releases lack. Returns whether there is more.
-    fn follow_proxy(&mut self, proxied: Option<Proxied>, status: &mut Status) -> bool {
-        let Some(proxied) = proxied else {
-            self.connections = Replica::default();
-            return false;
-        };
+    /// Takes the part of a response about the peer's proxy. Returns whether there is more.
+    fn follow_proxy(&mut self, proxied: Proxied, status: &mut Status) -> bool {
         let has_more = proxied.connections.has_more;
         status.auto_failed = proxied.auto_failed;
         self.connections.apply(proxied.connections);
@@ -96,7 +92,7 @@ impl Inputs {
 
     /// The local addresses and peer statuses, which the next process of an upgrade needs before its first pull.
     ///
-    /// This node's own listeners with NAT follow the peers' as one more extension, which older releases ignore.
+    /// This node's own listeners with NAT follow the peers' as one more extension.
     pub(crate) fn export(&self) -> Vec<u8> {
         let peers: Vec<(NodeId, &Status)> = self.connected().collect();
         let message = stream::encode(&(&self.local, &peers), &[]);
@@ -269,10 +265,8 @@ impl Engine {
             snapshot: None,
             position: running.flows.stream.log.end(),
         };
-        let has_connections =
-            |cursor| (self.inputs.connections.try_lock()).is_some_and(|list| cursor == Some(list.end()));
-        (!request.wants_flows || !running.has_table() || request.cursor == Some(end))
-            && connections.is_none_or(has_connections)
+        let has_connections = (self.inputs.connections.try_lock()).is_some_and(|list| connections == Some(list.end()));
+        (!request.wants_flows || !running.has_table() || request.cursor == Some(end)) && has_connections
     }
 
     pub(crate) fn answer(&mut self, request: &[u8]) -> Option<Vec<u8>> {
@@ -306,11 +300,11 @@ impl Engine {
             .map(|running| running.flows.handovers.labels_of(&flows));
         let response = stream::with_auto(stream::encode(&header, &flows), [&header.status]);
         let response = stream::with_labels(response, &labels.unwrap_or_default());
-        let proxied = connections.map(|cursor| Proxied {
+        let proxied = Proxied {
             auto_failed: header.status.auto_failed,
-            connections: self.inputs.connections.lock().read(cursor),
-        });
-        Some(stream::with_proxied(response, proxied))
+            connections: self.inputs.connections.lock().read(connections),
+        };
+        Some(stream::with_proxied(response, &proxied))
     }
 
     /// Takes the response to a request that was sent at `asked`; `None` if it failed. Returns whether to ask again at once.
@@ -328,7 +322,7 @@ impl Engine {
         let peer = self.inputs.peers.entry(node).or_default();
         let (proxied, response) = response.and_then(stream::split_proxied).unzip();
         let (labels, response) = response.and_then(stream::split_labels).unzip();
-        let Some((mut header, flows)) = response.and_then(stream::decode_response) else {
+        let (Some(proxied), Some((mut header, flows))) = (proxied, response.and_then(stream::decode_response)) else {
             peer.is_settled |= now() >= *peer.failing.get_or_insert(asked) + LOST;
             return false;
         };
@@ -357,7 +351,7 @@ impl Engine {
                 peer.lost_batches.saturating_add(1)
             };
         }
-        let has_more = peer.follow_proxy(proxied.flatten(), &mut header.status) || header.has_more;
+        let has_more = peer.follow_proxy(proxied, &mut header.status) || header.has_more;
         self.is_stale |= peer.status != header.status;
         self.inputs.announcers.confirm(node, &header.status);
         (peer.status, peer.cursor, peer.floor, peer.answered) = (header.status, header.next, header.floor, Some(now()));
@@ -390,7 +384,7 @@ impl Running {
             local: inputs.local.clone(),
             auto_nat: inputs.auto.nat.clone(),
             auto_failed: inputs.auto.failed.clone(),
-            local_endpoints: self.endpoint_probes.local_probe_results(&self.program, inputs),
+            local_endpoints: self.endpoint_probes.local_probe_results(&self.program),
             addresses: interfaces
                 .flat_map(|interface| &interface.addresses)
                 .copied()

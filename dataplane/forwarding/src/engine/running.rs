@@ -171,8 +171,6 @@ impl Running {
                 + u32::from(self.flows.handovers.is_used) * config_flag::HAS_HANDOVERS
                 + u32::from(!self.return_paths.is_empty()) * config_flag::HAS_RETURN_PATHS
                 + u32::from(self.has_cluster_limits) * config_flag::HAS_CLUSTER_LIMITS
-                + u32::from(inputs.spreads_records) * config_flag::SPREADS_RECORDS
-                + u32::from(inputs.shares_path_mtus) * config_flag::SHARES_PATH_MTUS
                 + cookie_flags,
             default_ifindex: self.program.kernel.routes.default_interfaces(),
             first_turn: (self.flows.stream.session >> 32) as u32,

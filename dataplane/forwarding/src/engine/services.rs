@@ -222,13 +222,7 @@ impl Services {
         self.plan.prepared.unwrap_or(self.plan.generation)
     }
 
-    /// Without `allows_handover`, a peer may not be able to continue a connection that was handed over.
-    pub(crate) fn of(
-        whole: Arc<Plan>,
-        filter: &mut PlanFilter,
-        allows_handover: bool,
-        kernel_only: &BTreeSet<SocketKey>,
-    ) -> Services {
+    pub(crate) fn of(whole: Arc<Plan>, filter: &mut PlanFilter, kernel_only: &BTreeSet<SocketKey>) -> Services {
         let plan = filter.apply(&whole);
         let mut services = Services {
             seed: plan.seed.0,
@@ -249,7 +243,7 @@ impl Services {
         // Namespaces take turns, so that the limits of the program cut the largest.
         for listener in fair::interleave(&plan.listeners, |listener| forwarding_namespace(listener)) {
             for attachment in attachments(listener) {
-                let mut mode = services.grant(listener, attachment, allows_handover, &mut used);
+                let mut mode = services.grant(listener, attachment, &mut used);
                 let has_proxy =
                     listener.ports().len() <= PortRange::MAX_PROXIED && !kernel_only.contains(&listener.socket);
                 if mode == ForwardingMode::Auto && !has_proxy {
@@ -283,7 +277,6 @@ impl Services {
         &mut self,
         listener: &Listener,
         attachment: Attachment<'_>,
-        allows_handover: bool,
         (ports, tables, hops): &mut (usize, u32, HopShares),
     ) -> ForwardingMode {
         let Some(route) = attachment
@@ -296,15 +289,10 @@ impl Services {
         let starts_in_proxy = support::starts_in_proxy(listener, front, route);
         // Each has at most a table and an ACL, and a change may need both twice for a moment.
         let fits = *ports + listener.ports().len() <= MAX_PORTS as usize && 4 * (*tables + 1) < MAX_TABLES;
-        let limit = || match starts_in_proxy {
-            true => (!allows_handover).then(|| {
-                "NAT with a TLS listener or proxyProtocol needs cluster level 8; run `guideway cluster finalize`"
-                    .to_owned()
-            }),
-            false => (!fits).then(|| {
-                let listeners = MAX_TABLES / 4 - 1;
-                format!("the cluster forwards its maximum of {MAX_PORTS} ports or {listeners} listeners")
-            }),
+        let limit = || {
+            let listeners = MAX_TABLES / 4 - 1;
+            (!starts_in_proxy && !fits)
+                .then(|| format!("the cluster forwards its maximum of {MAX_PORTS} ports or {listeners} listeners"))
         };
         let obstacle = support::obstacle_on(listener, front, route).or_else(limit);
         let Some(obstacle) = obstacle.or_else(|| hops.refusal(route)) else {
@@ -544,7 +532,7 @@ mod tests {
             }
         });
         let plan = Arc::new(Plan::new(1, seed, listeners.collect()));
-        let services = Services::of(plan, &mut Services::filter(), true, &BTreeSet::new());
+        let services = Services::of(plan, &mut Services::filter(), &BTreeSet::new());
         services.refused.keys().map(|(socket, _)| socket.port).collect()
     }
 

@@ -58,10 +58,6 @@ impl LocalDelivery {
         }
         self.addresses = addresses;
         self.restore(netlink);
-        // Version 0.2.0 leaves these behind in an in-place upgrade.
-        for family in FAMILIES {
-            delete(netlink, RouteNetlinkMessage::DelRoute(default_route(family)));
-        }
     }
 
     /// Adds the rules and routes that are missing, and returns their number.
@@ -141,7 +137,6 @@ pub(super) fn rules(netlink: &Netlink, family: AddressFamily) -> io::Result<Vec<
     Ok(rules)
 }
 
-/// Also true for the rule of version 0.2.0, which has no protocol.
 fn is_own(rule: &RuleMessage) -> bool {
     [RuleAttribute::FwMark(MARK_LOCAL), RuleAttribute::Table(TABLE)]
         .iter()

@@ -135,12 +135,6 @@ impl Attachments {
         (self.0.get_mut(&index)).is_some_and(|attachment| attachment.move_first(kernel))
     }
 
-    pub(crate) fn detach_tcx(&mut self) {
-        for (index, attachment) in &mut self.0 {
-            attachment.tcx.take().into_iter().for_each(|id| tcx::detach(*index, id));
-        }
-    }
-
     pub(crate) fn detach(&mut self) {
         std::mem::take(&mut self.0).values().for_each(Attachment::detach);
     }

@@ -87,7 +87,7 @@ impl Response {
             auto_failed: self.status.auto_nat.clone(),
             connections: connections().lock().read(None),
         };
-        stream::with_proxied(stream::with_labels(response, &self.labels), Some(proxied))
+        stream::with_proxied(stream::with_labels(response, &self.labels), &proxied)
     }
 }
 

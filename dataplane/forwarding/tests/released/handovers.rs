@@ -131,7 +131,6 @@ fn inherit_keys(section: &[u8]) -> Node {
 
 /// The UDP payload of a probe along the path of the records.
 fn probe(node: &Node) -> Vec<u8> {
-    node.forwarder.set_probing_peers([NodeId(2)].into());
     let peer = SocketAddr::new(host(true, 2), 7446);
     // Those of a segment have a 1 in the mapping.
     let has_empty_mapping = |frame: &[u8]| frame[super::MAPPING..MAC.start].iter().all(|byte| *byte == 0);

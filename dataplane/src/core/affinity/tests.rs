@@ -374,17 +374,14 @@ fn replication_always_pins_every_entry() {
 }
 
 #[test]
-fn entry_comes_before_a_pin_until_pins_have_versions() {
+fn pin_comes_before_an_entry() {
     let (pool, mut entries) = (pool(&[1, 2], &[]), Affinities::new(10));
     let (own, ..) = open(&mut entries, &pool, 1, seconds(0));
     let pins = Pins::from_iter([(lookup(&pool, 1).key, other_than(own))]);
     adopt(&mut entries, Some(&pool), &pins);
-    assert_eq!(open_with(&mut entries, &pool, 1, seconds(1), &pins).0, own);
-    let pins = versioned(pins, &[1, 2]);
     assert_eq!(open_with(&mut entries, &pool, 1, seconds(2), &pins).0, other_than(own));
 }
 
-/// Below cluster level 9, a lost node's pin stays when its endpoint is drained.
 #[test]
 fn conflicting_hold_requires_own_pin() {
     let (pool, mut record) = (pool(&[1], &[(2, EndpointPhase::Draining)]), BTreeMap::new());

@@ -74,7 +74,7 @@ pub(crate) struct Profile {
     pub(crate) write_stall_timeout: Option<Duration>,
     pub(crate) max_duration: Option<Duration>,
     pub(crate) hears_keepalive: bool,
-    /// It follows the released fields, where earlier releases ignore it.
+    /// It is in the trailer of the worker's part.
     #[serde(skip)]
     pub(crate) needs_lease: bool,
 }
@@ -214,7 +214,7 @@ pub(crate) struct Flow {
     /// Its next datagram needs a PROXY protocol header.
     pub(crate) needs_header: bool,
     pub(crate) amplification: Option<(u64, u64, u32, bool)>,
-    /// It came with cluster level 8, and so follows the released fields of all flows.
+    /// It is in the trailer of the worker's part.
     #[serde(skip)]
     pub(crate) quic: Option<QuicFlow>,
 }

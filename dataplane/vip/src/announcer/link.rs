@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::time::Duration;
 
 use guideway_plan::floating::AddressProblem;
-use socket2::{Domain, Protocol, SockFilter, SockRef, Socket, Type};
+use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
 use super::Config;
 use super::routed::RoutedLink;
@@ -115,8 +115,6 @@ impl Link {
     /// Uses the heartbeat socket of the old process, unless `failover.port` has changed.
     pub(super) fn inherit_socket(&mut self, socket: UdpSocket, config: &Config) {
         if socket.local_addr().is_ok_and(|address| address.port() == config.port) {
-            // Version 0.2.0 did not set it. If it fails, the routed link reports that it cannot bind the port.
-            let _reported = SockRef::from(&socket).set_reuse_address(true).is_err();
             self.heartbeats = Ok(socket);
         }
     }

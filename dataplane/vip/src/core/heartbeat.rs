@@ -62,7 +62,7 @@ pub enum Role {
         /// The node that should take over now, and why.
         handover: Option<(NodeId, MoveReason)>,
     },
-    /// An owner whose hook has not succeeded yet. Only routed heartbeats have it, which version 0.2.0 neither sends nor reads.
+    /// An owner whose hook has not succeeded yet. Only routed heartbeats have it.
     PendingOwner {
         /// Its epoch.
         epoch: u32,

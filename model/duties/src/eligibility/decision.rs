@@ -25,8 +25,6 @@ pub(super) struct Rivals<'a> {
 pub(super) struct Rival<'a> {
     /// The faults that it cannot rule out.
     pub(super) faults: &'a BTreeSet<Fault>,
-    /// Whether they include those of consensus.
-    pub(super) is_complete: bool,
     pub(super) is_heard: bool,
 }
 
@@ -72,7 +70,7 @@ impl Decision {
         let is_unserved =
             |fault: &Fault| !of_node.is_empty() && fault.route().is_some_and(|route| !own.plain_routes.contains(route));
         let no_worse = Vec::from_iter(rivals.offers.iter().filter(|rival| {
-            let is_current = rival.is_complete && !rival.faults.iter().any(Fault::is_of_consensus);
+            let is_current = !rival.faults.iter().any(Fault::is_of_consensus);
             (rival.faults.iter()).all(|fault| is_possible(fault) || (is_current && is_unserved(fault)))
         }));
         // The heartbeats then decide for an address with an owner, which is handed only to a standby.
@@ -81,8 +79,7 @@ impl Decision {
         let of_links = self.findings.faults.iter().map(|fault| (fault, &Condition::Failed));
         let (before, mut outcome) = (std::mem::take(&mut self.handicaps), Outcome::default());
         for (fault, condition) in of_node.iter().chain(of_links) {
-            let lacks =
-                |rival: &&&Rival<'_>| !rival.faults.contains(fault) && (rival.is_complete || !fault.is_of_consensus());
+            let lacks = |rival: &&&Rival<'_>| !rival.faults.contains(fault);
             let better = Vec::from_iter(no_worse.iter().filter(lacks));
             let is_proven = !better.is_empty() || rivals.lacked.contains(fault);
             if !is_proven && (fault.is_of_consensus() || !yields_unasked) {

@@ -154,11 +154,10 @@ fn a_node_in_doubt_keeps_its_address_but_takes_none_from_a_silent_peer() {
 }
 
 #[test]
-fn heartbeats_decide_for_a_peer_without_a_complete_offer() {
-    for (is_of_older_version, is_current) in [(false, true), (false, false), (true, true), (true, false)] {
+fn heartbeats_decide_for_a_peer_without_an_offer() {
+    for is_current in [true, false] {
         let mut bed = Bed::new();
-        bed.offer.remove(&NODE);
-        bed.paths.retain(|_| is_of_older_version);
+        bed.paths.clear();
         bed.facts.leader = Condition::Failed;
         let peer = bed.facts.peers.get_mut(&PEER).expect("the peer");
         (peer.is_heard, peer.is_current) = (true, is_current);

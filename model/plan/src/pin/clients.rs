@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Holder, PinKey, Pins, PoolNumber};
 
-/// A pool with client-IP affinity, from cluster level 9 on.
+/// A pool with client-IP affinity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClientPool {
@@ -84,12 +84,7 @@ impl Pins {
 
     /// Whether a key changes by compare-and-set.
     pub fn is_versioned(&self, key: &PinKey) -> bool {
-        key.flow.is_client_ip() && self.has_versions(key.pool)
-    }
-
-    /// Whether the pins of a pool's clients change by compare-and-set.
-    pub fn has_versions(&self, pool: PoolNumber) -> bool {
-        self.client_pools.pools.contains_key(&pool)
+        key.flow.is_client_ip() && self.client_pools.pools.contains_key(&key.pool)
     }
 
     /// Holds a client's pin at `endpoint`, unless that is not eligible, or the client has another endpoint with a version after `replaces`.

@@ -71,8 +71,7 @@ pub(super) const LISTENER: &[Row] = &[
                 .any(|served| found.value == served)
         },
         "only TCP, UDP, TLS and guideway.dev/QUIC listeners are served; use TCP for HTTP, and TLS for HTTPS",
-    )
-    .values(&[(crate::resource::Listener::QUIC, 8)]),
+    ),
     applies("tls", "mode"),
     warns(
         "tls",

@@ -28,14 +28,12 @@ pub(super) const DRAIN: &[Row] = &[
         "",
         "closeIdleAfter",
         "Applies to TCP and TLS connections, except those of DirectReturn, whose replies pass no node.",
-    )
-    .since(10),
+    ),
     noted(
         "",
         "affinity",
         "Applies to routes with client-IP affinity and without a single writer or quorum.",
-    )
-    .since(10),
+    ),
     applies("", "udp force"),
 ];
 
@@ -62,20 +60,19 @@ pub(super) const API_TOKEN: &[Row] = &[applies("", "user groups secretHash expir
 pub(super) const OIDC_PROVIDER: &[Row] = &[
     applies("", "issuerURL certificateAuthority displayName sessionLifetime"),
     applies("", "clientID cliClientID audiences scopes requiredClaims"),
-    applies("", "cliClientSecret authorizationParameters").since(10),
+    applies("", "cliClientSecret authorizationParameters"),
     applies("", "usernameClaim usernamePrefix groupsClaim groupsPrefix"),
     applies("clientSecretRef", "namespace name"),
 ];
 
 pub(super) const IP_ADDRESS_POOL: &[Row] = &[
     applies("", "addresses autoAssign interface apiAddress"),
-    applies("", "announce").values(&[("Hook", 8)]),
+    applies("", "announce"),
     applies(
         "",
         "priority sharing defaultForwardingMode withdrawWhenDown hook placement",
-    )
-    .since(8),
-    applies("", "apiCertificate").since(10),
+    ),
+    applies("", "apiCertificate"),
     applies("apiCertificate", "hostname namespace secretName"),
     applies("placement", "spread preferredNodes failbackAfter"),
     noted(
@@ -91,12 +88,12 @@ pub(super) const FLOATING_ADDRESS: &[Row] = &[applies("", "moveTo")];
 
 pub(super) const EXPOSURE_POLICY: &[Row] = &[
     applies("", "ports addresses allowNodeAddresses hostnames"),
-    applies("", "endpointAddresses allowNodeEndpoints forwardingModes").since(8),
+    applies("", "endpointAddresses allowNodeEndpoints forwardingModes"),
 ];
 
 pub(super) const KUBERNETES_SOURCE: &[Row] = &[
-    applies("", "endpoints").values(&[("DirectReturn", 10)]),
+    applies("", "endpoints"),
     applies("", "namespaces"),
-    applies("", "servicesWithoutClass disconnect").since(8),
+    applies("", "servicesWithoutClass disconnect"),
     applies("kubeconfigSecretRef", "namespace name"),
 ];

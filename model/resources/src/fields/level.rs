@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use super::{Raise, Row, entries, find, groups};
+use super::{Row, entries, find, groups};
 use crate::kind::Kind;
 use crate::object::Object;
 
-/// The lowest cluster level whose binaries keep every field that an object sets.
+/// The cluster level that an object needs, so that no binary that serves at that level drops one of its fields.
 ///
 /// A newer field must be omitted from the JSON while it is unset, which the recorded snapshots of older levels also require.
 pub fn level_of(object: &Object) -> u32 {
     let kind = object.kind();
-    let is_newer = |row: &Row| row.level > kind.level() || !row.values.is_empty() || !row.raises.is_empty();
+    let is_newer = |row: &Row| row.level > kind.level() || !row.values.is_empty();
     let newer = Vec::from_iter(entries(groups(kind)).filter(|(_, row)| is_newer(row)));
     let mut level = kind.level();
     if newer.is_empty() {
@@ -21,8 +21,7 @@ pub fn level_of(object: &Object) -> u32 {
     for (path, row) in newer {
         for found in find(&json, &path) {
             let of_values = (row.values.iter()).filter_map(|(value, level)| (found.value == value).then_some(*level));
-            let raised = (row.raises.iter()).filter_map(|Raise(when, level)| when(&found).then_some(*level));
-            level = of_values.chain(raised).fold(level.max(row.level), u32::max);
+            level = of_values.fold(level.max(row.level), u32::max);
         }
     }
     let parents = parent_levels(kind).into_iter();

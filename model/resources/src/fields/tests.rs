@@ -60,9 +60,8 @@ fn released_fields() -> BTreeSet<String> {
 /// A node of the last release drops a field that it does not know, and cannot decode an unknown value.
 #[test]
 fn exactly_the_unreleased_fields_and_values_need_the_current_level() {
-    const UNRELEASED: u32 = 11;
     let (released, mut problems) = (released_fields(), Vec::new());
-    for kind in Kind::all().filter(|kind| kind.level() < UNRELEASED) {
+    for kind in Kind::all().filter(|kind| kind.level() < crate::level::CURRENT) {
         let rows = Vec::from_iter(entries(groups(kind)));
         for field in page::fields(kind) {
             let covers = |path: &str| {
@@ -71,7 +70,7 @@ fn exactly_the_unreleased_fields_and_values_need_the_current_level() {
             };
             let covering = Vec::from_iter(rows.iter().filter(|(path, _)| covers(path)).map(|(_, row)| row));
             let name = format!("{}.{}", kind.info().name, field.path);
-            let is_declared = covering.iter().any(|row| row.level == UNRELEASED);
+            let is_declared = covering.iter().any(|row| row.level == crate::level::CURRENT);
             if field.is_leaf && !field.path.starts_with("metadata") && is_declared == released.contains(&name) {
                 problems.push(format!(
                     "{name}: its row needs `since` if, and only if, the field is unreleased"
@@ -80,7 +79,7 @@ fn exactly_the_unreleased_fields_and_values_need_the_current_level() {
             for value in field.values().iter().filter(|_| !is_declared) {
                 let key = format!("{name} = {value:?}");
                 let mut declared = covering.iter().flat_map(|row| row.values);
-                if declared.any(|entry| *entry == (value.as_str(), UNRELEASED)) == released.contains(&key) {
+                if declared.any(|entry| *entry == (value.as_str(), crate::level::CURRENT)) == released.contains(&key) {
                     problems.push(format!("{key}: list it in `values` if, and only if, it is unreleased"));
                 }
             }

@@ -1,4 +1,4 @@
-//! The settings of a check that cluster level 8 introduced. With their defaults, a check has the bytes of level 7.
+//! Further settings of a check. They are omitted while they have their defaults, as the stored logs of earlier levels require.
 
 use std::net::IpAddr;
 
@@ -17,7 +17,7 @@ pub struct CheckOptions {
     /// Probe interval while the endpoint is down, in milliseconds; defaults to the interval.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unhealthy_interval_ms: Option<u64>,
-    /// Timeout of the TCP connect, in milliseconds. If set, the probe's timeout starts after it. Needs level 9.
+    /// Timeout of the TCP connect, in milliseconds. If set, the probe's timeout starts after it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connect_timeout_ms: Option<u64>,
     /// Whether a new endpoint is down until a majority of nodes finds it up.

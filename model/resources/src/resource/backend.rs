@@ -225,7 +225,7 @@ impl Rules for Backend {
 }
 
 impl BackendSpec {
-    /// Whether it has a field of `State::BALANCING`.
+    /// Whether it has a field of `level::BALANCING`.
     pub fn sets_standby(&self) -> bool {
         !is_default(&self.standby) || self.endpoints.iter().any(|endpoint| endpoint.backup)
     }
@@ -243,7 +243,7 @@ impl BackendSpec {
         self.endpoints.iter().any(has_any) || self.health_check.iter().any(HealthCheck::has_endpoint_settings)
     }
 
-    /// Whether it has a field of `State::EXTENDED_CHECKS`.
+    /// Whether it has a field of `level::EXTENDED_CHECKS`.
     pub fn is_extended(&self) -> bool {
         let is_extended = |endpoint: &BackendEndpoint| endpoint.srv.is_some() || endpoint.health_check.is_some();
         self.endpoints.iter().any(is_extended) || self.health_check.as_ref().is_some_and(HealthCheck::is_extended)

@@ -222,7 +222,7 @@ impl HealthCheck {
         Some(check)
     }
 
-    /// Whether it has a field of `State::EXTENDED_CHECKS`.
+    /// Whether it has a field of `level::EXTENDED_CHECKS`.
     pub fn is_extended(&self) -> bool {
         self.agent.is_some() || self.active.as_ref().is_some_and(ActiveHealthCheck::is_extended)
     }

@@ -50,11 +50,6 @@ pub enum LossReason {
 impl MoveReport {
     /// The most neighbours that a report names.
     pub const MAX_NEIGHBORS: usize = 16;
-
-    /// Whether it has a field that needs cluster level 10.
-    pub fn has_survival_counts(&self) -> bool {
-        self.unconfirmed_sessions > 0 || self.reset_connections > 0
-    }
 }
 
 impl fmt::Display for MoveReport {

@@ -5,7 +5,6 @@ mod invalid;
 use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_resources::fields::level_of;
 use guideway_resources::resource::ForwardingMode;
 use guideway_resources::settings::{
     Affinity, AffinityKind, Amplification, BackendSettings, ClientPrefix, ClientSettings, ClusterGuard, DatagramBounds,
@@ -208,38 +207,6 @@ fn backend_policy_fields_reach_data_plane() {
     };
     let settings = limited.spec.settings();
     assert_eq!((settings.max_connections, settings.max_waiting), (Some(1), 1024));
-}
-
-#[test]
-fn connection_settings_need_level_9() {
-    let limit = "perEndpoint: {maxConnections: 1}";
-    for (kind, body) in [
-        (
-            Kind::ClientTrafficPolicy,
-            client("connection: {acceptLimits: [{name: db, connections: 1}]}"),
-        ),
-        (Kind::ClientTrafficPolicy, client("tls: {minVersion: TLSv1.2}")),
-        (Kind::ClientTrafficPolicy, client("tls: {maxVersion: TLSv1.2}")),
-        (
-            Kind::ClientTrafficPolicy,
-            client("tls: {ciphers: [TLS_AES_128_GCM_SHA256]}"),
-        ),
-        (Kind::ClientTrafficPolicy, client("tls: {ecdhCurves: [X25519]}")),
-        (
-            Kind::BackendTrafficPolicy,
-            backend("timeout: {tcp: {clientFinTimeout: 0s}}"),
-        ),
-        (
-            Kind::BackendTrafficPolicy,
-            backend("timeout: {tcp: {endpointFinTimeout: 0s}}"),
-        ),
-        (
-            Kind::BackendTrafficPolicy,
-            backend(&format!("circuitBreaker: {{{limit}, queueTimeout: 1s}}")),
-        ),
-    ] {
-        assert_eq!(level_of(&accept(kind, &body)), 9, "{body}");
-    }
 }
 
 #[test]

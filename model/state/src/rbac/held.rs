@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::LazyLock;
 
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{PolicyRule, RoleKind, RoleRef, Subject, SubjectKind};
 
@@ -34,7 +35,7 @@ pub type Held<'a> = Vec<Grant<'a>>;
 
 /// The rules of [`MASTERS`].
 static EVERYTHING: LazyLock<Vec<PolicyRule>> =
-    LazyLock::new(|| crate::built_in_roles::rules_of("cluster-admin", State::LEVEL));
+    LazyLock::new(|| crate::built_in_roles::rules_of("cluster-admin", level::CURRENT));
 
 /// The rules of every authenticated user: discovery, self access reviews, and the resources that make, show, verify and undo
 /// changes. Those are authorized object by object.

@@ -1,6 +1,7 @@
 //! Tests of the authorizer, on states made by commands.
 
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::object::Object;
 use serde_json::{Value, json};
 
@@ -316,7 +317,7 @@ fn built_in_roles_are_immutable() {
         Refusal::Forbidden { .. }
     ));
     let mut escalated = guideway_resources::resource::ClusterRole::clone(&view);
-    escalated.rules = built_in_roles::rules_of("cluster-admin", State::LEVEL);
+    escalated.rules = built_in_roles::rules_of("cluster-admin", level::CURRENT);
     let replace = |role| Command::Replace {
         object: Object::ClusterRole(std::sync::Arc::new(role)),
         part: crate::command::Part::Main,

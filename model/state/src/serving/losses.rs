@@ -164,9 +164,6 @@ fn tls_obstacle(state: &State, route: &ObjectKey) -> Option<&'static str> {
     if route.kind != Kind::TlsRoute {
         return None;
     }
-    if state.level() < State::AUTO_FORWARDING {
-        return Some("a TLS listener needs the proxy; set forwarding.mode to Proxy");
-    }
     let points = state.index().attachments_of(route);
     let is_terminated = points.iter().all(|(point, _)| {
         let listeners = Owner::of(state, &point.owner).map_or(&[][..], |owner| owner.listeners);
@@ -195,7 +192,7 @@ fn missing_source_addresses(state: &State, route: &ObjectKey) -> Option<Problem>
             "NAT on {address} needs a source address for each of the {nodes} nodes, and there are {found}; add them to an \
              IPAddressPool with purpose Source"
         );
-        let is_own_source = found == 0 && state.level() >= State::AUTO_FORWARDING && state.is_announced(address);
+        let is_own_source = found == 0 && state.is_announced(address);
         (found < nodes && !is_own_source).then(|| Problem {
             is_down: found == 0,
             ..Problem::degraded("PortNotBound", message)

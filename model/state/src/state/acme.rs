@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use guideway_resources::kind::Kind;
-use guideway_resources::level;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{AcmeCertificate, AcmeChallengeType, AcmeIssuer};
 use guideway_status::host::HostKey;
@@ -23,9 +22,6 @@ pub struct AcmeObstacle {
 }
 
 impl State {
-    /// The level that introduced ACMEIssuers and ACMECertificates.
-    pub const ACME: u32 = level::ACME;
-
     /// The ACMEIssuers, by name.
     pub fn acme_issuers(&self) -> impl Iterator<Item = &Arc<AcmeIssuer>> {
         self.list(Kind::AcmeIssuer, None, None)

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use guideway_resources::level;
 use guideway_resources::meta::{ObjectMeta, Uid};
 use guideway_resources::object::Object;
 use guideway_resources::resource::ClusterRole;
@@ -14,9 +13,6 @@ use crate::built_in_roles::{ADDED_ROLES, rules_of};
 use crate::outcome::Refusal;
 
 impl State {
-    /// The level that introduced TrafficStats, ClosedSession and Certificate in the role `view`, and the role `system:monitoring`.
-    pub const MONITORING: u32 = level::MONITORING;
-
     /// Adds or renews the roles of this level. A ClusterRole of such a name that a user created earlier stays as it is.
     pub(super) fn add_later_roles(&mut self, batch: &mut Batch) {
         let level = self.level;

@@ -1,7 +1,7 @@
 //! Floating addresses in the replicated state: pools, allocation, and what nodes report.
 //!
 //! An allocation is a `FloatingAddress` object whose `status.users` names the Gateways, Services and pools that hold it. Nothing here
-//! runs below [`State::FLOATING_ADDRESSES`].
+//! runs below [`level::FLOATING_ADDRESSES`].
 
 mod admit;
 mod allocate;
@@ -17,7 +17,6 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use guideway_resources::kind::Kind;
-use guideway_resources::level;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::ApiCertificate;
@@ -27,9 +26,6 @@ use guideway_status::exposure::own_addresses;
 use super::State;
 
 impl State {
-    /// The cluster level that introduced IPAddressPools and Services of type LoadBalancer.
-    pub const FLOATING_ADDRESSES: u32 = level::FLOATING_ADDRESSES;
-
     /// Maximum floating addresses in a cluster; a user that needs another waits with a condition. Heartbeats carry them
     /// all.
     pub const FLOATING_ADDRESSES_KEPT: usize = 1024;

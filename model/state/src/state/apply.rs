@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use guideway_plan::node::{NodeId, NodeInfo};
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::meta::{Timestamp, Uid};
 use guideway_resources::object::{Object, ObjectKey, validate_update};
 use guideway_resources::resource::{CONTROLLER_NAME, GatewayClass, Namespace};
@@ -107,7 +108,7 @@ impl State {
     fn execute_batch(&mut self, commands: Vec<Command>, batch: &mut Batch) -> Result<Effect, Refusal> {
         let before = self.clone();
         let mut effects = Vec::with_capacity(commands.len());
-        let mut recounted = (self.level >= State::REPORTS).then(BTreeSet::new);
+        let mut recounted = (self.level >= level::REPORTS).then(BTreeSet::new);
         for (place, command) in commands.into_iter().enumerate() {
             let mut own = Batch::with_recounted(recounted);
             match self.execute_and_reconcile(command, &mut own) {
@@ -342,16 +343,16 @@ impl State {
         if self.cluster.is_some() {
             return Err(Refusal::AlreadyInitialised);
         }
-        if node.level < State::OLDEST_LEVEL {
+        if node.level < level::OLDEST {
             return Err(Refusal::NodeTooOld {
                 name: node.name,
                 version: node.version,
-                needed: State::OLDEST_LEVEL,
+                needed: level::OLDEST,
             });
         }
         self.cluster = Some(cluster);
         // The founder's level, not this binary's: the log may be older than the binary, and must give every node the same level.
-        self.level = node.level.min(State::LEVEL);
+        self.level = node.level.min(level::CURRENT);
         let mut namespace = Namespace::default();
         namespace.metadata.name = DEFAULT_NAMESPACE.to_owned();
         self.insert_new(batch, Object::Namespace(Arc::new(namespace)), namespace_uid);

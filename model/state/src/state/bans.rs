@@ -2,7 +2,6 @@
 
 use guideway_plan::ban::BanTable;
 use guideway_resources::kind::Kind;
-use guideway_resources::level;
 use guideway_resources::meta::Timestamp;
 use guideway_resources::object::Object;
 use guideway_resources::resource::Ban;
@@ -12,9 +11,6 @@ use super::State;
 use crate::outcome::Refusal;
 
 impl State {
-    /// The level that introduced Bans.
-    pub const BANS: u32 = level::BANS;
-
     /// Every Ban, by name, including those that have expired and are not deleted yet.
     pub fn bans(&self) -> impl Iterator<Item = &Ban> {
         self.list(Kind::Ban, None, None).filter_map(|object| match object {

@@ -4,9 +4,6 @@ use super::State;
 use crate::cluster_keys::ClusterKeys;
 
 impl State {
-    /// The level that introduced rotation of the CA and of the Secret encryption key.
-    pub const KEY_ROTATION: u32 = 7;
-
     /// The keys in force; `None` until the first rotation begins.
     pub fn cluster_keys(&self) -> Option<&ClusterKeys> {
         self.cluster_keys.as_ref()

@@ -31,9 +31,6 @@ impl State {
     /// Maximum endpoints that stay drained after their removal from a Drain's Backend. The most recent are kept.
     pub const DEPARTED_OF_DRAIN: usize = 256;
 
-    /// The level that introduced `closeIdleAfter` and `affinity` in a Drain, and its counts of idle sessions and kept clients.
-    pub const GENTLE_DRAINS: u32 = guideway_resources::level::GENTLE_DRAINS;
-
     /// Every Drain, by name.
     pub fn drains(&self) -> impl Iterator<Item = &Arc<Drain>> {
         let all = self.list(Kind::Drain, None, None);

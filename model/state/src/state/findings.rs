@@ -24,9 +24,6 @@ use super::{Happening, Sighting, State};
 use crate::outcome::Refusal;
 
 impl State {
-    /// The cluster level from which on nodes report [`Cause::ForwardingLoop`].
-    pub const FORWARDING_LOOPS: u32 = level::FORWARDING_LOOPS;
-
     /// Maximum listener-route pairs with findings per node. The namespaces get equal shares, and the node reports the
     /// others when there is room.
     pub const FINDINGS_KEPT: usize = 1024;
@@ -47,13 +44,7 @@ impl State {
             return Vec::new();
         };
         let mut found = self.copy_to_port_owners(found);
-        if !self.enforces_settings() {
-            found.values_mut().flatten().for_each(|finding| finding.detail = None);
-        }
-        found.retain(|_, findings| {
-            findings.retain(|finding| finding.cause.level() <= self.level);
-            !findings.is_empty()
-        });
+        found.retain(|_, findings| !findings.is_empty());
         found.retain(|subject, _| {
             record.findings.contains_key(subject) || self.index.ours.contains(&subject.listener.owner())
         });
@@ -144,7 +135,7 @@ impl State {
     /// Records [`Cause::ProbePending`] for every live node if a route in mode Auto is about to get its first `SurvivesNodeLoss`, as
     /// True. A node clears that with its first report on the route. Returns whether anything was recorded.
     pub(super) fn await_evaluation(&mut self, updated: &Object) -> bool {
-        let Some(route) = updated.as_route().filter(|_| self.level >= State::REPORTS) else {
+        let Some(route) = updated.as_route().filter(|_| self.level >= level::REPORTS) else {
             return false;
         };
         let (key, survival) = (updated.key(), |route: &AnyRoute<'_>| {

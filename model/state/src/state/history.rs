@@ -11,13 +11,7 @@ use crate::history::{Action, Author, History, ObjectChange, Revision, is_recorde
 const TRUNCATED_CHANGES: usize = 1000;
 
 impl State {
-    /// The cluster level that introduced the configuration history.
-    pub const HISTORY: u32 = 7;
-
-    /// The cluster level that introduced changes that await confirmation.
-    pub const CONFIRMATIONS: u32 = 8;
-
-    /// The configuration history; empty below [`State::HISTORY`].
+    /// The configuration history; empty below [`level::HISTORY`].
     pub fn history(&self) -> &History {
         &self.history
     }

@@ -15,9 +15,6 @@ use guideway_status::index::{Claim, ClaimScope, Claims, HeldBack, Precedence};
 use super::State;
 
 impl State {
-    /// The cluster level from which Gateways keep what they serve, and namespaces have quotas and ExposurePolicies.
-    pub const TENANCY: u32 = level::TENANCY;
-
     /// Whether the listener of a claim is held back.
     pub(crate) fn is_held_back(&self, socket: &SocketKey, claim: &Claim) -> bool {
         !self.held_back.is_empty() && self.held_back.contains(&HeldBack::of(socket, claim))
@@ -25,7 +22,7 @@ impl State {
 
     /// Decides which listeners of an owner are held back, now that it wants these claims.
     pub(super) fn hold_back(&mut self, owner: &ObjectKey, wanted: &Claims) {
-        if self.level < State::TENANCY {
+        if self.level < level::TENANCY {
             return;
         }
         for waiting in self.index.held_back_of.remove(owner).into_iter().flatten() {

@@ -49,9 +49,6 @@ impl JoinTokenRecord {
 }
 
 impl State {
-    /// The level that introduced join tokens for several nodes.
-    pub const MULTI_USE_JOIN_TOKENS: u32 = 7;
-
     /// Maximum number of unexpired tokens; more are refused with `TooMany`.
     pub const JOIN_TOKENS_KEPT: usize = 64;
 

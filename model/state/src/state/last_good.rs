@@ -18,9 +18,6 @@ use guideway_status::view::StateView;
 use super::State;
 
 impl State {
-    /// The cluster level that introduced last good versions.
-    pub const LAST_GOOD: u32 = level::LAST_GOOD;
-
     /// The Secrets and ConfigMaps whose last good version is in use, once each and in key order. The message has the
     /// cause and the remedy, and does not name the object.
     pub fn ignored_updates(&self) -> Vec<(ObjectKey, String)> {
@@ -105,7 +102,7 @@ impl State {
     /// The version that stays in force when `update` replaces `stored`; `None` if the update takes effect.
     fn fallback<'a>(&'a self, input: &Input, stored: &'a Object, update: &Object) -> Option<&'a Object> {
         let (kept, content) = (self.last_good.get(input), input.1);
-        if self.level < State::LAST_GOOD || (kept.is_none() && !inputs::is_used(self, input)) {
+        if self.level < level::LAST_GOOD || (kept.is_none() && !inputs::is_used(self, input)) {
             return None;
         }
         match content.check(update) {

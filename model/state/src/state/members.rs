@@ -6,6 +6,7 @@ use std::sync::Arc;
 use guideway_plan::member::NodeRecord;
 use guideway_plan::node::{BindResult, Incarnation, NodeId, NodeInfo, SocketKey};
 use guideway_plan::pin::Holder;
+use guideway_resources::level;
 use imbl::OrdMap;
 
 use super::reconcile::Events;
@@ -126,7 +127,7 @@ impl State {
         } else if !before.live {
             self.health.recount_votes(self.time);
             self.update_names(|names, cx| names.recount(cx, id, events));
-        } else if is_renamed && self.level > State::OLDEST_LEVEL {
+        } else if is_renamed && self.level > level::OLDEST {
             // Conditions of Backends name the nodes that cannot resolve them.
             self.update_names(|names, cx| names.recount(cx, id, events));
         }

@@ -13,9 +13,6 @@ use super::reconcile::Events;
 use crate::outcome::Refusal;
 
 impl State {
-    /// The cluster level from which on nodes report the listener addresses that they lack.
-    pub const NONLOCAL_ADDRESSES: u32 = 7;
-
     /// Maximum non-local addresses per node; a longer report is refused. A node reports the lowest, and the others
     /// count as local.
     pub const NONLOCAL_ADDRESSES_KEPT: usize = 4096;

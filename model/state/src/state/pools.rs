@@ -17,6 +17,7 @@ use guideway_compiler::desired::DesiredPool;
 use guideway_compiler::record::{Past, PoolHealth, PoolRecord, Ramp, WeightedList, endpoints};
 use guideway_maglev::Weighted;
 use guideway_plan::pin::{Pins, PoolNumber};
+use guideway_resources::level;
 use guideway_resources::meta::{UnixMillis, after};
 use guideway_resources::object::ObjectKey;
 use imbl::{OrdMap, OrdSet};
@@ -409,6 +410,6 @@ pub(super) struct Context<'a> {
 
 impl Context<'_> {
     fn elects_writer(&self, desired: &DesiredPool) -> bool {
-        desired.candidates.is_some() && self.level >= guideway_resources::level::WRITER_GROUPS
+        desired.candidates.is_some() && self.level >= level::WRITER_GROUPS
     }
 }

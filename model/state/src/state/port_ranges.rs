@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use guideway_plan::node::{BindAddress, Protocol, SocketKey};
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::settings::{ForwardingMode, PortRange};
 use guideway_status::backend_traffic;
@@ -22,12 +23,6 @@ use guideway_status::view::StateView;
 use super::State;
 
 impl State {
-    /// The cluster level that introduced port ranges.
-    pub const PORT_RANGES: u32 = 7;
-
-    /// The cluster level from which a forwarded range may have more than 10 000 ports, and mode Auto counts as forwarded.
-    pub const LONG_PORT_RANGES: u32 = 9;
-
     /// Re-evaluates every range. Returns the Gateways and ListenerSets whose result changed.
     pub(super) fn evaluate_port_ranges(&mut self) -> BTreeSet<ObjectKey> {
         let verdicts = self.wanted_ranges(None).map(|(point, range)| {
@@ -63,7 +58,7 @@ impl State {
             let modes = backend_traffic::modes(self, &self.route(key)?);
             let is_proxied = |mode: &ForwardingMode| {
                 *mode == ForwardingMode::Proxy
-                    || (*mode == ForwardingMode::Auto && self.level < State::LONG_PORT_RANGES)
+                    || (*mode == ForwardingMode::Auto && self.level < level::LONG_PORT_RANGES)
             };
             Some(!modes.is_empty() && !modes.iter().any(is_proxied))
         };

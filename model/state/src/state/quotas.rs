@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::quota::{Measure, RuntimeMeasure};
@@ -42,7 +43,7 @@ impl State {
 
     /// How many objects there may be before one of this kind is refused.
     pub(super) fn object_limit(&self, kind: Kind) -> usize {
-        let is_reserved = self.level >= State::TENANCY && !kind.info().namespaced;
+        let is_reserved = self.level >= level::TENANCY && !kind.info().namespaced;
         // Programs create Bans in numbers, and must not use up the reserve either.
         let reserve = State::RESERVED_OBJECTS / if kind == Kind::Ban { 2 } else { 1 };
         State::OBJECTS_KEPT + if is_reserved { reserve } else { 0 }
@@ -52,7 +53,7 @@ impl State {
     pub(super) fn admit_usage(&self, object: &Object, stored: Option<&Object>) -> Result<(), Refusal> {
         let key = object.key();
         // A quota must be writable in a full namespace, or no limit could be raised.
-        if self.level < State::TENANCY || !key.kind.info().namespaced || key.kind == Kind::ResourceQuota {
+        if self.level < level::TENANCY || !key.kind.info().namespaced || key.kind == Kind::ResourceQuota {
             return Ok(());
         }
         let own = measures(object).into_iter();
@@ -218,7 +219,7 @@ impl State {
             status.hard.insert(name.clone(), limit.to_string());
             status.used.insert(name.clone(), used.to_string());
         }
-        if self.level < State::TENANT_ISOLATION {
+        if self.level < level::TENANT_ISOLATION {
             return status;
         }
         for measure in RuntimeMeasure::ALL {

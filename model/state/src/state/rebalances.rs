@@ -7,7 +7,6 @@ use guideway_maglev::Target;
 use guideway_plan::diagnosis::Cause as Diagnosis;
 use guideway_plan::plan::ListenerName;
 use guideway_resources::kind::Kind;
-use guideway_resources::level;
 use guideway_resources::meta::{Condition, ConditionStatus, Timestamp};
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{Rebalance, RebalancePhase, RebalanceStatus};
@@ -52,9 +51,6 @@ pub enum RebalanceEvent {
 }
 
 impl State {
-    /// The level that introduced Rebalances.
-    pub const REBALANCES: u32 = level::REBALANCES;
-
     /// The Rebalances that have not ended, by namespace and name.
     pub fn running_rebalances(&self) -> impl Iterator<Item = &Arc<Rebalance>> {
         self.list(Kind::Rebalance, None, None)

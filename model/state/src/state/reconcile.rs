@@ -17,6 +17,7 @@ use guideway_compiler::affected::Affected;
 use guideway_plan::diagnosis::Subject;
 use guideway_plan::node::SocketKey;
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::name::Name;
 use guideway_resources::object::ObjectKey;
 use guideway_resources::probe::CheckTarget;
@@ -107,7 +108,7 @@ impl State {
         }
         if events.finalized {
             self.queue_all(&mut work);
-            work.port_ranges |= self.level >= State::LONG_PORT_RANGES;
+            work.port_ranges |= self.level >= level::LONG_PORT_RANGES;
         }
         readdress(events, &mut work);
         let (lost, freed) = self.update_claims(&mut work, Some(events));
@@ -157,7 +158,7 @@ impl State {
         work.affected.routes.extend(events.damped.iter().cloned());
         self.reconcile_writers(batch, &changed, events, &mut work.affected.routes);
         self.reconcile_pools(&work.affected.routes);
-        if self.level >= State::REPORTS {
+        if self.level >= level::REPORTS {
             // `Healthy` depends on the health check targets, which the pools have just brought up to date.
             let checked = work
                 .affected

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use guideway_plan::member::NodeRecord;
 use guideway_plan::node::{BindResult, NodeId, SocketKey};
 use guideway_resources::certificate::Content;
+use guideway_resources::level;
 use guideway_resources::meta::{Uid, UnixMillis};
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_status::index::HeldBack;
@@ -28,15 +29,8 @@ use super::{Cluster, JoinTokenRecord, OrphanedLeases, State};
 use crate::history::{PendingRevision, RemovedFrontend, Revision};
 
 /// Version of the records; raised when they change in a way that older code cannot read.
-const VERSION: u32 = 7;
-/// The version that is written at cluster level 7.
-const LEVEL_7_VERSION: u32 = 4;
-/// The version at cluster level 8.
-const LEVEL_8_VERSION: u32 = 5;
-/// The version at cluster level 9.
-const LEVEL_9_VERSION: u32 = 6;
-/// The version that is written at cluster level 6.
-const LEVEL_6_VERSION: u32 = 3;
+const VERSION: u32 = level::release(level::CURRENT).snapshot;
+const OLDEST_VERSION: u32 = level::release(level::OLDEST).snapshot;
 /// Maximum record size; longer JSON continues in the next record.
 const RECORD_BYTES: usize = 256 * 1024;
 /// Maximum size of a reassembled record: far above any object that the API admits.
@@ -141,13 +135,7 @@ impl State {
     fn records(&self) -> impl Iterator<Item = Record> + Send + use<> {
         let revisions: Vec<Arc<Revision>> = self.history.revisions().cloned().collect();
         let header = Header {
-            version: match self.level {
-                ..=6 => LEVEL_6_VERSION,
-                7 => LEVEL_7_VERSION,
-                8 => LEVEL_8_VERSION,
-                9 => LEVEL_9_VERSION,
-                10.. => VERSION,
-            },
+            version: level::release(self.level).snapshot,
             time: self.time,
             revision: self.revision,
             level: self.level,
@@ -404,8 +392,8 @@ impl Reader {
 
 fn check_version(version: u32) -> Result<(), String> {
     match version {
-        LEVEL_6_VERSION..=VERSION => Ok(()),
-        ..LEVEL_6_VERSION => Err(format!(
+        OLDEST_VERSION..=VERSION => Ok(()),
+        ..OLDEST_VERSION => Err(format!(
             "it is of version {version}, which no release wrote: create a new cluster and apply the manifests again"
         )),
         _ => Err(format!(
@@ -416,7 +404,7 @@ fn check_version(version: u32) -> Result<(), String> {
 
 /// A state before `InitCluster` has no level.
 fn check_level(header: &Header) -> Result<(), String> {
-    let (oldest, newest) = (State::OLDEST_LEVEL, State::LEVEL);
+    let (oldest, newest) = (level::OLDEST, level::CURRENT);
     if header.cluster.is_none() || (oldest..=newest).contains(&header.level) {
         return Ok(());
     }

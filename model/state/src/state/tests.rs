@@ -4,7 +4,6 @@ mod acme;
 mod addresses;
 mod bans;
 mod client_pins;
-mod cluster_limits;
 mod drains;
 mod extended_checks;
 mod fair_reports;

@@ -28,9 +28,6 @@ const STATUS_TIMES: [&str; 10] = [
 ];
 
 impl State {
-    /// The level that introduced [`Command::SetTimeBack`](crate::command::Command::SetTimeBack).
-    pub const TIME_RECOVERY: u32 = 10;
-
     pub(super) fn set_time_back(&mut self, batch: &mut Batch, to: UnixMillis) {
         let Some(shift) = Shift::between(self.time, to) else {
             return;

@@ -3,7 +3,6 @@
 use guideway_resources::kind::Kind;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
-use guideway_resources::quota::RuntimeMeasure;
 use guideway_resources::resource::{
     AnyPolicy, AnyRoute, BackendEndpoint, BackendTrafficPolicy, ClientTrafficPolicy, Failback, Gateway, IpProtocol,
     Listener, OidcProvider, SessionAffinity,
@@ -68,14 +67,6 @@ impl State {
             }
             Object::BackendTrafficPolicy(policy) => warnings.extend(context.unused_without_quic(policy)),
             Object::ClientTrafficPolicy(policy) => warnings.extend(context.client_policy(policy)),
-            Object::ResourceQuota(quota)
-                if self.level < State::TENANT_ISOLATION && quota.runtime_limit(RuntimeMeasure::Flows).is_some() =>
-            {
-                warnings.push(format!(
-                    "spec.hard[{}]: only upgraded nodes enforce it, and the status omits it; run `guideway cluster finalize`",
-                    RuntimeMeasure::Flows.name()
-                ));
-            }
             _ => {}
         }
         if let Some(route) = object.as_route() {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use guideway_plan::node::NodeId;
 use guideway_plan::pin::PoolNumber;
+use guideway_resources::level;
 use guideway_resources::meta::{Uid, UnixMillis};
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{AnyRoute, Backend, WriterPhase, WriterStatus};
@@ -78,7 +79,7 @@ impl State {
 
     pub(super) fn next_writer_due(&self) -> Option<UnixMillis> {
         let is_timed_by_leader = |key: &ObjectKey| {
-            self.level >= State::WRITER_GROUPS && self.writer(key).is_some_and(|writer| writer.switchover.is_some())
+            self.level >= level::WRITER_GROUPS && self.writer(key).is_some_and(|writer| writer.switchover.is_some())
         };
         let mut timers = self.index.writers_due.iter();
         timers.find(|(_, key)| !is_timed_by_leader(key)).map(|(due, _)| *due)
@@ -87,7 +88,7 @@ impl State {
     /// Executes a group of commands, and elects writers only afterwards: a Backend may come before the policy that has its check, and a route may
     /// go before its Backend.
     pub(super) fn defer_epochs<T>(&mut self, events: &mut Events, execute: impl FnOnce(&mut State) -> T) -> T {
-        events.may_open_epochs = self.level >= State::WRITER_GROUPS;
+        events.may_open_epochs = self.level >= level::WRITER_GROUPS;
         let before = std::mem::replace(&mut self.defers_epochs, events.may_open_epochs);
         let result = execute(self);
         self.defers_epochs = before;
@@ -106,7 +107,7 @@ impl State {
         for (key, before) in changed {
             if let Some(Object::Backend(before)) = before
                 && before.spec.single_writer.is_some()
-                && self.level >= State::WRITER_GROUPS
+                && self.level >= level::WRITER_GROUPS
             {
                 self.orphan_leases(key, before);
                 backends.extend(self.writers_of_same_servers(before).map(|(other, _)| other));
@@ -144,7 +145,7 @@ impl State {
                 members: self.serving_nodes().map(|(node, _)| node.0).collect(),
                 lease_ms: u64::try_from(spec.lease_duration().as_millis()).unwrap_or(u64::MAX),
                 now: self.time.into(),
-                expires_switchover: self.level < State::WRITER_GROUPS,
+                expires_switchover: self.level < level::WRITER_GROUPS,
             };
             epoch::advance(before.status.writer.clone(), inputs)
         });

@@ -1,11 +1,9 @@
 //! The request of `guideway expose`, and its errors in terms of flags.
 
 use guideway_client::addresses::GROUP;
-use guideway_client::change_set::{Applied, ChangeSet};
-use guideway_client::list::matching;
+use guideway_client::change_set::Applied;
 use guideway_client::{Client, RequestError};
-use guideway_expose::{APPLY_MANAGER, Error, KINDS, LABEL, MANAGER, Plan};
-use hyper::StatusCode;
+use guideway_expose::{Error, LABEL, Plan};
 use serde_json::{Map, Value, json};
 
 use super::{ExposeArgs, ExposeError};
@@ -90,12 +88,8 @@ pub(super) async fn send(client: &Client, args: &ExposeArgs, dry_run: bool) -> R
         "{GROUP}/namespaces/{}/exposedservices/{}?force={}{query}",
         args.namespace, args.name, args.force_conflicts
     );
-    let (service, warnings) = match client.merge_patch(&path, &json!({ "spec": spec(args) })).await {
-        Err(error) if error.has_status(StatusCode::NOT_FOUND) && error.message().contains("nothing is served") => {
-            return send_to_older_node(client, args, dry_run).await;
-        }
-        response => response.map_err(refusal)?,
-    };
+    let response = client.merge_patch(&path, &json!({ "spec": spec(args) })).await;
+    let (service, warnings) = response.map_err(refusal)?;
     let status = &service["status"];
     let texts = |field: &str| serde_json::from_value(status[field].clone()).unwrap_or_default();
     Ok(Written {
@@ -106,51 +100,9 @@ pub(super) async fn send(client: &Client, args: &ExposeArgs, dry_run: bool) -> R
     })
 }
 
-/// Does the API's work for a node of version 0.4.0 or older.
-async fn send_to_older_node(client: &Client, args: &ExposeArgs, dry_run: bool) -> Result<Written, ExposeError> {
-    let mut stored = Vec::new();
-    for info in KINDS.map(guideway_resources::Kind::info) {
-        let path = format!(
-            "/apis/{}/namespaces/{}/{}",
-            info.api_version(),
-            args.namespace,
-            info.plural
-        );
-        match matching(client, &path, None).await {
-            Err(error) if error.has_status(StatusCode::NOT_FOUND) => {}
-            objects => stored.extend(objects?),
-        }
-    }
-    stored.retain(|object| {
-        guideway_expose::may_belong(&args.name, object["metadata"]["name"].as_str().unwrap_or_default())
-    });
-    let plan = plan(args, &stored)?;
-    let change = ChangeSet {
-        namespace: &args.namespace,
-        objects: &plan.objects,
-        manager: MANAGER,
-        force: args.force_conflicts,
-    };
-    let exporter = plan.is_exported.then_some(APPLY_MANAGER);
-    let send = |dry_run| change.take_over(client, &plan.deletions, exporter.as_slice(), dry_run);
-    let tried = send(true).await.map_err(refusal)?;
-    if let Some(problem) = guideway_expose::rejection(tried.objects.iter().map(|(_, object)| object)) {
-        return Err(ExposeError::Rejected { problem });
-    }
-    Ok(Written {
-        applied: if dry_run {
-            tried
-        } else {
-            send(false).await.map_err(refusal)?
-        },
-        removed_endpoints: plan.removed_endpoints,
-        advice: plan.advice,
-        manifests: plan.objects,
-    })
-}
-
-pub(super) fn plan(args: &ExposeArgs, stored: &[Value]) -> Result<Plan, ExposeError> {
-    guideway_expose::plan(&args.namespace, &args.name, &spec(args), stored).map_err(|error| match error {
+/// The objects of a new service.
+pub(super) fn plan(args: &ExposeArgs) -> Result<Plan, ExposeError> {
+    guideway_expose::plan(&args.namespace, &args.name, &spec(args), &[]).map_err(|error| match error {
         Error::Invalid { .. } => ExposeError::Usage(with_flags(&error.to_string())),
         other => ExposeError::Rejected {
             problem: other.to_string(),

@@ -28,7 +28,7 @@ pub(super) struct Session {
     sni: String,
     why: String,
     state: String,
-    /// `yes`, or `no` with the reason; empty from an older node.
+    /// `yes`, or `no` with the reason.
     survives: String,
     pub(super) age_seconds: u64,
     idle_seconds: u64,

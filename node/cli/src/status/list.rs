@@ -62,8 +62,8 @@ pub(super) async fn fetch(client: &Client) -> Result<Vec<Entry>, RequestError> {
         .collect())
 }
 
-/// The list for a node of version 0.4.0 or older, or for a user who may not read statistics.
-pub(super) fn of_older_node(report: &Report) -> Vec<Entry> {
+/// The list for a user who may not read statistics.
+pub(super) fn without_statistics(report: &Report) -> Vec<Entry> {
     let mut all = Vec::new();
     let mut add = |kind: &str, name: &str, reason: &str, cause: &str| {
         all.push(Entry {

@@ -10,12 +10,8 @@ use guideway_plan::node::Protocol;
 use super::finding;
 use crate::controllers::port_probes::firewall_rule;
 
-/// `blocked` has a dropped client for each address and port. Before cluster level 10 the findings have the words of a peer's probe.
-pub(super) fn findings(
-    plan: &Plan,
-    blocked: &BTreeMap<SocketAddr, IpAddr>,
-    has_own_words: bool,
-) -> Vec<(Subject, Finding)> {
+/// `blocked` has a dropped client for each address and port.
+pub(super) fn findings(plan: &Plan, blocked: &BTreeMap<SocketAddr, IpAddr>) -> Vec<(Subject, Finding)> {
     let mut found = Vec::new();
     for (address, client) in blocked {
         let listeners = plan.listeners.iter().filter(|listener| {
@@ -28,10 +24,10 @@ pub(super) fn findings(
                 && listener.ports().contains(&address.port())
         });
         let rule = firewall_rule(Protocol::Tcp, address.port());
-        let seen = 1 + u64::from(has_own_words);
+        // The count of 2 selects other words than those of a peer's probe.
         let finding = Finding {
-            seen,
-            of: seen,
+            seen: 2,
+            of: 2,
             ..finding(
                 Cause::PortBlocked,
                 format!("{address} does not answer the client {client}; {rule}"),

@@ -29,11 +29,7 @@ pub(super) async fn report(
             let state = states.borrow_and_update().state.clone();
             let mut view = views.borrow_and_update().clone();
             for (address, bgp) in bgp_states.borrow_and_update().iter() {
-                if let Some(report) = view
-                    .reports
-                    .get_mut(address)
-                    .filter(|_| state.level() >= State::BGP_STATE)
-                {
+                if let Some(report) = view.reports.get_mut(address) {
                     report.bgp = Some(bgp.clone());
                 }
             }

@@ -136,7 +136,7 @@ impl Sources {
     }
 
     fn hook_settings(&self, applied: &Applied) -> HookSettings {
-        let is_routed = applied.state.level() >= State::BGP_STATE && !self.is_failover_port_served(&applied.state);
+        let is_routed = !self.is_failover_port_served(&applied.state);
         let peers = (applied.state.nodes()).filter(|(node, _)| is_routed && *node != self.consensus.node_id());
         let peers = peers.filter_map(|(_, record)| record.facts.peer_address.parse::<SocketAddr>().ok());
         let names = applied.state.address_pools().filter_map(|pool| pool.spec.hook.as_ref());

@@ -17,6 +17,7 @@ use guideway_consensus::{Config, Consensus, Founding, Joining, Names, Tuning};
 use guideway_plan::flow::FlowKey;
 use guideway_plan::node::{Incarnation, NodeInfo, NodeStats, Protocol};
 use guideway_plan::pin::{Holder, PinKey, Pins, PoolNumber};
+use guideway_resources::level;
 use guideway_resources::meta::Uid;
 use guideway_resources::object::FieldValidation;
 use guideway_resources::{Kind, Object};
@@ -305,7 +306,7 @@ fn facts(number: u32, addresses: &Addresses) -> NodeInfo {
         metrics_url: String::new(),
         data_address: None,
         version: "0.0.0".to_owned(),
-        level: State::LEVEL,
+        level: level::CURRENT,
         witness: false,
     }
 }

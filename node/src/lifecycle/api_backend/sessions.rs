@@ -13,7 +13,6 @@ use guideway_plan::session::{
     WatchCursors,
 };
 use guideway_plan::{Incarnation, NodeId, Plan};
-use guideway_state::State;
 
 use super::ConsensusCluster;
 use crate::rpc::{RpcRequest, RpcResponse, timed_pages};
@@ -50,8 +49,9 @@ impl Sessions for ConsensusCluster {
             let wanted = self
                 .rpc
                 .live_nodes_where(|node, name| query.filter.wants_node(node, name));
-            let is_supported = !query.marked && self.consensus.watch().borrow().state.level() >= State::REPORTS;
-            if let Some(timed) = timed_pages::query(&query).filter(|_| is_supported) {
+            if !query.marked
+                && let Some(timed) = timed_pages::query(&query)
+            {
                 let requests = (wanted.into_iter()).map(|node| (node, RpcRequest::TimedSessions(timed.clone())));
                 let results = self.rpc.call_each(requests.collect(), |response| match response {
                     RpcResponse::TimedSessions(page) => Some(page),

@@ -10,8 +10,8 @@ use guideway_consensus::{Consensus, Tuning};
 use guideway_dataplane::AccessLogSink;
 use tokio::sync::watch;
 
-use super::Startup;
 use super::telemetry::Telemetry;
+use super::{Startup, migration};
 use crate::data_path::CurrentPlan;
 use crate::lifecycle::upgrade::take_over::Predecessor;
 use crate::lifecycle::{StartError, TakeOverError, Tasks};
@@ -57,7 +57,10 @@ pub(super) async fn start(
     let (readiness, workers) = (&telemetry.readiness, &mut startup.workers);
     match predecessor {
         Some(predecessor) => catch_up_with(predecessor, &consensus, readiness, workers).await?,
-        None => catch_up(config, &consensus, readiness, workers).await,
+        None => {
+            migration::wait(&consensus).await;
+            catch_up(config, &consensus, readiness, workers).await;
+        }
     }
     Ok(Member {
         consensus,

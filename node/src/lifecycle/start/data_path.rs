@@ -109,7 +109,6 @@ fn start_forwarding(
     }
     let state = consensus.watch().borrow().state.clone();
     let cluster = forwarding::cluster(&state, node, &guideway_vip::View::default(), &[].into());
-    forwarding::allow_listener_sources(&started, &state);
     started.forwarder.set_cluster(cluster);
     Ok(started)
 }

@@ -28,12 +28,6 @@ const PAUSE_TIMEOUT_PER_SESSION: Duration = Duration::from_micros(20);
 /// With this many old processes a further upgrade is refused.
 const MAX_OLD_PROCESSES: usize = 32;
 
-/// This release replaces only the tc filters. A TCX program would stay ahead of them, with a table that nobody updates.
-const VERSION_WITHOUT_TCX: &str = "0.2.0";
-
-/// Below this cluster level the new process may be 0.2.0, and gets only the sections of that release.
-const FORWARDING_KEYS_LEVEL: u32 = 8;
-
 /// How this process was started.
 pub(in crate::lifecycle) struct Origin {
     /// The path, at which a package may have put another binary since.
@@ -116,10 +110,8 @@ impl Node {
         let (payload, table) = self.forwarding.forwarder.export()?;
         let descriptors = table.into_iter().collect();
         sections.insert(FORWARDING, Section { payload, descriptors })?;
-        if self.consensus.watch().borrow().state.level() >= FORWARDING_KEYS_LEVEL {
-            let (payload, descriptors) = (self.forwarding.forwarder.export_keys(), Vec::new());
-            sections.insert(FORWARDING_KEYS, Section { payload, descriptors })?;
-        }
+        let (payload, descriptors) = (self.forwarding.forwarder.export_keys(), Vec::new());
+        sections.insert(FORWARDING_KEYS, Section { payload, descriptors })?;
         Ok(sections)
     }
 
@@ -220,9 +212,6 @@ impl Node {
         let (pid, sessions) = (successor.child.id(), frozen.counts());
         self.workers.stop.send_replace(true);
         self.forwarding.forwarder.stand_by();
-        if version == VERSION_WITHOUT_TCX {
-            self.forwarding.forwarder.detach_tcx();
-        }
         let serving = (successor.begin("resuming traffic", PAUSE_TIMEOUT * 2))
             .and_then(|()| successor.wait_for(|message| matches!(message, Message::Serving).then_some(())));
         let pause = paused.elapsed();

@@ -14,7 +14,7 @@ use guideway_consensus::{Consensus, CredentialsError, identity_summary};
 use guideway_dataplane::plane::upgrade::{Import, ImportError};
 use guideway_forwarding::PreloadedProgram;
 use guideway_plan::Incarnation;
-use guideway_state::State;
+use guideway_resources::level;
 use guideway_system::channel::{Channel, Frame};
 use guideway_vip::Handover;
 
@@ -42,9 +42,21 @@ pub enum TakeOverError {
     /// The cluster has been finalized at a level that this binary lacks.
     #[error(
         "version {VERSION} is too old: it supports cluster level {}, and the cluster is at level {level}",
-        State::LEVEL
+        level::CURRENT
     )]
     Level {
+        /// The cluster level.
+        level: u32,
+    },
+    /// The cluster has not been finalized at the level of the last release.
+    #[error(
+        "version {VERSION} serves cluster levels {previous} and {}, and the cluster is at level {level}; upgrade every node to {} \
+         and run `guideway cluster finalize` first, or stop all nodes and start them on this version",
+        level::CURRENT,
+        level::release(level::PREVIOUS).version,
+        previous = level::PREVIOUS,
+    )]
+    ClusterTooOld {
         /// The cluster level.
         level: u32,
     },
@@ -191,9 +203,13 @@ impl<'a> Predecessor<'a> {
 }
 
 fn check(offer: &Offer, config: &Config) -> Result<(), TakeOverError> {
-    if offer.cluster_level > State::LEVEL {
-        let level = offer.cluster_level;
+    let level = offer.cluster_level;
+    if level > level::CURRENT {
         return Err(TakeOverError::Level { level });
+    }
+    // A node that has joined and has not heard from a leader yet has no level.
+    if (level::OLDEST..level::PREVIOUS).contains(&level) {
+        return Err(TakeOverError::ClusterTooOld { level });
     }
     if config.data_dir.canonicalize().ok() != offer.data_dir.canonicalize().ok() {
         return Err(TakeOverError::DataDir(offer.data_dir.clone()));

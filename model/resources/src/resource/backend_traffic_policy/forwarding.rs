@@ -12,7 +12,7 @@ pub struct BackendForwarding {
     /// The mode of new sessions; existing ones keep theirs. Default Proxy.
     pub mode: ForwardingMode,
     /// Whether endpoints see the client's address as the source, as they always do with DirectReturn. They must route their replies
-    /// through the nodes; `guideway endpoint-config` prints the rule. Needs cluster level 8.
+    /// through the nodes; `guideway endpoint-config` prints the rule.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub preserve_client_address: bool,
     /// Whether the manifest has `forwarding`. It makes `mode: Proxy` override the default of an IPAddressPool.

@@ -160,7 +160,7 @@ impl ConnectionRate {
 }
 
 impl ClientConnection {
-    /// Whether it has a field of `State::CLUSTER_LIMITS`.
+    /// Whether it has a field of `level::CLUSTER_LIMITS`.
     pub fn has_cluster_scope(&self) -> bool {
         [self.connection_limit.scope, self.rate_limit.scope].contains(&LimitScope::Cluster)
     }

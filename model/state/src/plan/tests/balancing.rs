@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::compile_small;
 use crate::command::Command;
 use crate::fixture::{World, backend, gateway, route, tcp, udp, udp_route};
-use crate::outcome::{Outcome, Refusal};
+use crate::outcome::Outcome;
 use crate::review::{Review, ReviewListener, ReviewRequest, review};
 
 fn refs(port: u16) -> Value {
@@ -172,32 +172,6 @@ fn deposed_endpoint_gets_no_redispatch_and_loses_its_sessions() {
 }
 
 #[test]
-fn imported_settings_need_level_8() {
-    let mut world = World::at_level(7);
-    let client = |spec: (&str, Value)| {
-        let target = json!({"group": "gateway.networking.k8s.io", "kind": "Gateway", "name": "g"});
-        json!({"kind": "ClientTrafficPolicy", "metadata": {"name": "c"}, "spec": {"targetRefs": [target], spec.0: spec.1}})
-    };
-    for json in [
-        backend(
-            "b",
-            json!([{"ip": "10.0.0.1", "port": 80, "quorum": {"backend": "v", "minUp": 1}}]),
-        ),
-        with_standby(json!({"overflow": true})),
-        policy(json!({"affinity": {"type": "ClientIP", "clientIP": {"ipv4PrefixLength": 0}}})),
-        client(("tls", json!({"plaintextHostname": "ssh.invalid"}))),
-        client((
-            "proxyProtocol",
-            json!({"trustedCIDRs": ["10.0.0.1"], "ignoreUntrusted": true}),
-        )),
-    ] {
-        let command = world.creation(json.clone());
-        let refusal = world.state.check_level(&command);
-        assert_eq!(refusal, Err(Refusal::LevelTooLow { needed: 8, level: 7 }), "{json}");
-    }
-}
-
-#[test]
 fn failback_controls_standby_sessions() {
     for (failback, stays) in [("Keep", true), ("Close", false)] {
         let mut world = world_with(with_standby(json!({"failback": failback})));
@@ -275,20 +249,5 @@ fn per_datagram_rejects_conflicting_settings() {
         manifest["apiVersion"] = "guideway.dev/v1alpha1".into();
         let decoded = Object::decode(Kind::BackendTrafficPolicy, manifest.clone(), FieldValidation::Strict);
         assert_eq!(decoded.is_ok(), is_valid, "{manifest}");
-    }
-}
-
-#[test]
-fn balancing_fields_need_level_7() {
-    let mut world = World::at_level(6);
-    for json in [
-        with_standby(json!({})),
-        policy(json!({"loadBalancer": {"type": "RoundRobin"}})),
-        policy(json!({"affinity": {"type": "ClientIP", "clientIP": {"group": "g"}}})),
-        policy(json!({"udp": {"mode": "OneWay", "balancing": "PerDatagram"}})),
-    ] {
-        let command = world.creation(json.clone());
-        let refusal = world.state.check_level(&command);
-        assert_eq!(refusal, Err(Refusal::LevelTooLow { needed: 7, level: 6 }), "{json}");
     }
 }

@@ -22,7 +22,7 @@ use crate::state::reconcile::Events;
 impl State {
     /// Brings allocations and generated objects in line with the objects in `batch`.
     pub(in crate::state) fn allocate_addresses(&mut self, batch: &mut Batch, events: &mut Events) {
-        if self.level < State::FLOATING_ADDRESSES {
+        if self.level < level::FLOATING_ADDRESSES {
             return;
         }
         let (mut users, mut retry) = self.affected_users(batch, events);
@@ -80,7 +80,7 @@ impl State {
                     users.extend(gateways.map(|gateway| gateway.key(Kind::Gateway)));
                 }
                 Kind::Namespace => retry = true,
-                Kind::ExposurePolicy | Kind::ResourceQuota => retry |= self.level >= State::TENANT_ISOLATION,
+                Kind::ExposurePolicy | Kind::ResourceQuota => retry |= self.level >= level::TENANT_ISOLATION,
                 _ => {}
             }
         }

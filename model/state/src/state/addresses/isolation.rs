@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::quota::RuntimeMeasure;
@@ -17,13 +18,13 @@ use crate::state::State;
 impl State {
     /// Checks a create or replace before it is proposed, at a level whose allocation ignores ExposurePolicies.
     ///
-    /// Those levels are frozen, so `apply` cannot do it. From [`State::TENANT_ISOLATION`] on this accepts everything.
+    /// Those levels are frozen, so `apply` cannot do it. From [`level::TENANT_ISOLATION`] on this accepts everything.
     ///
     /// # Errors
     /// The object adds a request for a free address, and could get one that its namespace's policies do not allow.
     pub fn check_address_requests(&self, object: &Object) -> Result<(), Refusal> {
         let namespace = &object.meta().namespace;
-        if self.level >= State::TENANT_ISOLATION {
+        if self.level >= level::TENANT_ISOLATION {
             return Ok(());
         }
         let Some(policy) = policies(self, Some(namespace)).find(|policy| policy.spec.addresses.is_some()) else {
@@ -62,7 +63,7 @@ impl State {
 
     /// The ranges of a pool from which a user may get a free address.
     pub(super) fn assignable_ranges(&self, pool: &IpAddressPool, user: &ObjectKey) -> Vec<AddressRange> {
-        if self.level < State::TENANT_ISOLATION {
+        if self.level < level::TENANT_ISOLATION {
             return pool.spec.addresses.clone();
         }
         let ranges = pool.spec.addresses.iter();
@@ -89,7 +90,7 @@ impl State {
             let limit = quota.runtime_limit(RuntimeMeasure::Addresses)?;
             Some((limit, &quota.metadata.name))
         });
-        let Some((limit, name)) = limits.min().filter(|_| self.level >= State::TENANT_ISOLATION) else {
+        let Some((limit, name)) = limits.min().filter(|_| self.level >= level::TENANT_ISOLATION) else {
             return Ok(());
         };
         let held = self.addresses_of_namespace(namespace);
@@ -168,7 +169,7 @@ fn free_requests(object: &Object) -> Vec<Request> {
             let class = service.spec.load_balancer_class.as_ref();
             let is_ours = service.spec.service_type == ServiceType::LoadBalancer
                 && class.is_none_or(|class| class == Service::LOAD_BALANCER_CLASS);
-            let mut all = requests(service, State::FLOATING_ADDRESSES).unwrap_or_default();
+            let mut all = requests(service, level::FLOATING_ADDRESSES).unwrap_or_default();
             all.retain(|request| is_ours && matches!(request, Request::Free { .. }));
             all
         }

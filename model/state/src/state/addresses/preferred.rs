@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::mirror::previous_addresses;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{IpFamily, Service};
@@ -16,7 +17,7 @@ const SHARING_KEY: &str = "allow-shared-ip";
 impl State {
     /// The previous addresses of a Gateway or Service that are in a pool.
     pub(super) fn reclaimable(&self, user: &ObjectKey) -> impl Iterator<Item = IpAddr> {
-        let object = self.get(user).filter(|_| self.level >= State::METALLB_MIGRATION);
+        let object = self.get(user).filter(|_| self.level >= level::METALLB_MIGRATION);
         let annotated = object.into_iter().flat_map(|object| previous_addresses(object.meta()));
         // The history is long, so it is searched only for a Gateway that lacks an address.
         let lacks = user.kind == Kind::Gateway && !self.match_requests(user).unmet.is_empty();
@@ -64,7 +65,7 @@ impl State {
     /// A Service that has a sharing key, with the key.
     fn sharing_service(&self, user: &ObjectKey) -> Option<(&Service, &str)> {
         match self.get(user) {
-            Some(Object::Service(service)) if self.level >= State::METALLB_MIGRATION => {
+            Some(Object::Service(service)) if self.level >= level::METALLB_MIGRATION => {
                 Some((service, service.metallb_annotation(SHARING_KEY)?))
             }
             _ => None,

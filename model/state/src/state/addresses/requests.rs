@@ -29,7 +29,7 @@ pub(crate) struct Matched {
 
 impl State {
     fn requests(&self, user: &ObjectKey) -> Vec<Request> {
-        if self.level < State::FLOATING_ADDRESSES {
+        if self.level < level::FLOATING_ADDRESSES {
             return Vec::new();
         }
         match self.get(user) {
@@ -249,7 +249,7 @@ impl State {
     /// Checks that a user may get some address of a pool without naming it.
     fn check_pool_assigns(&self, pool: &IpAddressPool, user: &ObjectKey) -> Result<(), String> {
         self.check_pool_admits(pool, user)?;
-        if self.level >= State::TENANT_ISOLATION && self.assignable_ranges(pool, user).is_empty() {
+        if self.level >= level::TENANT_ISOLATION && self.assignable_ranges(pool, user).is_empty() {
             return Err(format!(
                 "the namespace's ExposurePolicy allows no address of IPAddressPool {:?}; name another pool, or ask an administrator",
                 pool.metadata.name

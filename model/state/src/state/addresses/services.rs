@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use guideway_resources::generated::{UID_PREFIX, gateway_key, generator, listener_name, route_key, served_ports};
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::meta::{ObjectMeta, OwnerReference, Uid};
 use guideway_resources::mirror::{SOURCE_LABEL, mirrored_from};
 use guideway_resources::name::Name;
@@ -18,7 +19,7 @@ use crate::state::{BUILT_IN_CLASS, State, subresources};
 impl State {
     /// Whether this cluster is the load balancer of a Service.
     pub fn exposes(&self, service: &Service) -> bool {
-        self.level >= State::FLOATING_ADDRESSES
+        self.level >= level::FLOATING_ADDRESSES
             && service.spec.service_type == ServiceType::LoadBalancer
             && match &service.spec.load_balancer_class {
                 Some(class) => class == Service::LOAD_BALANCER_CLASS,
@@ -33,7 +34,7 @@ impl State {
         let class = Service::LOAD_BALANCER_CLASS;
         let obstacle = if spec.service_type != ServiceType::LoadBalancer || is_foreign {
             return None;
-        } else if self.level < State::FLOATING_ADDRESSES {
+        } else if self.level < level::FLOATING_ADDRESSES {
             format!(
                 "the upgrade is not finalized; run `guideway cluster finalize`, and set spec.loadBalancerClass to {class}"
             )

@@ -4,18 +4,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use guideway_plan::node::NodeId;
-use guideway_resources::level;
 use guideway_resources::resource::PoolPurpose;
 
 use crate::state::State;
 
 impl State {
-    /// The cluster level that introduced kernel forwarding.
-    pub const KERNEL_FORWARDING: u32 = level::KERNEL_FORWARDING;
-
-    /// The cluster level from which routes count their proxied connections, and moves their unconfirmed sessions and reset connections.
-    pub const SURVIVAL_COUNTS: u32 = level::SURVIVAL_COUNTS;
-
     /// Each source address with its home node. The members take turns, in each address family.
     pub fn source_addresses(&self) -> BTreeMap<IpAddr, NodeId> {
         let pools = self

@@ -19,9 +19,6 @@ use crate::state::batch::Batch;
 use crate::state::reconcile::Events;
 
 impl State {
-    /// The cluster level that introduced KubernetesSources.
-    pub const KUBERNETES_SOURCES: u32 = level::KUBERNETES_SOURCES;
-
     /// Maximum number of KubernetesSources; more are refused.
     pub const KUBERNETES_SOURCES_KEPT: usize = 16;
 
@@ -167,7 +164,7 @@ impl State {
     /// Refuses a create, replace or delete that would change a mirrored object or imitate one.
     pub(super) fn admit_local(&self, command: &Command) -> Result<(), Refusal> {
         let (key, written) = match command {
-            _ if self.level < State::KUBERNETES_SOURCES => return Ok(()),
+            _ if self.level < level::KUBERNETES_SOURCES => return Ok(()),
             Command::Create { object, .. } | Command::Replace { object, .. } => (object.key(), Some(object)),
             Command::Delete { key, .. } => (key.clone(), None),
             _ => return Ok(()),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use guideway_compiler::desired::{DesiredPool, desired_pool};
 use guideway_compiler::record::{PoolHealth, PoolRecord, names};
+use guideway_resources::level;
 use guideway_resources::object::ObjectKey;
 use guideway_status::backend_tls::originates_tls;
 use guideway_status::view::StateView;
@@ -84,7 +85,7 @@ impl State {
                 Some(mut desired) => {
                     let affinity = desired.client_affinity.take();
                     self.update_pools(|pools, cx| pools.reconcile_pool(cx, route, desired));
-                    if let Some(record) = self.pools.get(route).filter(|_| self.level >= State::VERSIONED_PINS) {
+                    if let Some(record) = self.pools.get(route).filter(|_| self.level >= level::VERSIONED_PINS) {
                         self.pins
                             .set_client_pool(record.number, affinity.map(|affinity| affinity.eligible(record)));
                     }

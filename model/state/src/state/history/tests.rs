@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::command::{Command, Part};
 use crate::fixture::{World, backend, deletion, gateway, namespace, object, refused, replacement, route, tcp};
 use crate::history::{Action, Author, History};
-use crate::outcome::{Outcome, Refusal};
+use crate::outcome::Outcome;
 use crate::state::State;
 
 fn by_jane(command: Command) -> Command {
@@ -124,12 +124,4 @@ fn oversized_revision_is_truncated() {
     assert_eq!((revision.truncated, revision.changes.len()), (true, 12));
     assert_eq!(history.restorable(), 25..=25);
     assert!(history.bytes() < 10_000, "{}", history.bytes());
-}
-
-#[test]
-fn authored_command_needs_level_7() {
-    let command = by_jane(deletion(Kind::Service, "default", "s"));
-    let refusal = Refusal::LevelTooLow { needed: 7, level: 6 };
-    assert_eq!(World::at_level(6).state.check_level(&command), Err(refusal));
-    assert_eq!(World::new().state.check_level(&command), Ok(()));
 }

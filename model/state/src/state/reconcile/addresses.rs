@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use guideway_plan::node::{BindAddress, SocketKey};
 use guideway_resources::generated;
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::object::{Object, ObjectKey};
 
 use super::{Events, Work};
@@ -47,7 +48,7 @@ impl State {
             work.dirty_status.extend(quotas.map(Object::key));
         }
         let parts = work.dirty_status.iter().filter(|key| match key.kind {
-            Kind::TcpRoute | Kind::UdpRoute => self.level >= State::METALLB_MIGRATION,
+            Kind::TcpRoute | Kind::UdpRoute => self.level >= level::METALLB_MIGRATION,
             kind => kind == Kind::Gateway,
         });
         let services = parts.filter_map(|key| generated::generator(self.get(key)?.meta()));

@@ -37,14 +37,6 @@ fn report(world: &World, secret: &str) -> Command {
 }
 
 #[test]
-fn acme_needs_level_8() {
-    let mut world = World::at_level(7);
-    let command = world.creation(certificate("c"));
-    let too_low = Refusal::LevelTooLow { needed: 8, level: 7 };
-    assert_eq!(world.state.check_level(&command), Err(too_low));
-}
-
-#[test]
 fn reports_write_only_their_own_secret() {
     let mut world = World::new();
     world.create(certificate("c"));

@@ -5,6 +5,7 @@ mod sharing;
 use guideway_plan::floating::{AddressReport, HookReport, Ownership};
 use guideway_plan::node::{Incarnation, NodeId};
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::object::Object;
 use guideway_resources::resource::{HookState, MoveReason, PlacementStatus};
 use proptest::prelude::*;
@@ -14,7 +15,6 @@ use serde_json::{Value, json};
 use super::oracle::check_derived;
 use crate::command::Command;
 use crate::fixture::{World, condition, deletion, gateway, key, namespace, refused, replacement, service, tcp};
-use crate::outcome::Refusal;
 use crate::state::State;
 
 fn pool(name: &str, spec: Value) -> Value {
@@ -93,9 +93,6 @@ fn pools_assign_by_priority() {
         world.create(balanced(name, json!({})));
         assert_eq!(held(&world, Kind::Service, name), [expected]);
     }
-    let mut old = World::at_level(7);
-    let command = old.creation(pool("b", json!({"addresses": ["203.0.113.2"], "priority": 20})));
-    assert!(old.state.check_level(&command).is_err());
 }
 
 fn annotated(name: &str, port: u16, annotations: Value) -> Value {
@@ -185,18 +182,14 @@ fn namespace_selector_affects_only_new_users() {
 
 #[test]
 fn upgrade_exposes_only_services_with_class() {
-    let mut world = World::at_level(State::OLDEST_LEVEL);
+    let mut world = World::at_level(level::OLDEST);
     world.create(balanced("older", json!({})));
     world.create(balanced(
         "classed",
         json!({"loadBalancerClass": "guideway.dev/load-balancer"}),
     ));
     let creation = world.creation(pool("p", json!({"addresses": ["203.0.113.0/29"]})));
-    assert!(matches!(
-        world.state.check_level(&creation),
-        Err(Refusal::LevelTooLow { needed: 7, .. })
-    ));
-    world.apply(Command::Finalize { level: State::LEVEL });
+    world.apply(Command::Finalize { level: level::CURRENT });
     world.apply(creation);
     world.create(balanced("foreign", json!({"loadBalancerClass": "example.com/other"})));
     world.create(balanced("newer", json!({})));
@@ -323,19 +316,6 @@ fn hook_status_follows_the_owner() {
         assert_eq!((hook.state, hook.failures), (state, failures));
         assert_eq!(hook.last_error.is_some(), state != HookState::Pending);
         assert_eq!(condition(&status.conditions, "Announced").reason, announced);
-    }
-}
-
-#[test]
-fn placement_and_hooks_need_level_8() {
-    let mut world = World::at_level(7);
-    for spec in [
-        json!({"addresses": ["203.0.113.1"], "placement": {"spread": true}}),
-        json!({"addresses": ["203.0.113.1"], "announce": "Hook", "hook": "provider"}),
-    ] {
-        let command = world.creation(pool("p", spec));
-        let refusal = Refusal::LevelTooLow { needed: 8, level: 7 };
-        assert_eq!(world.state.check_level(&command), Err(refusal));
     }
 }
 

@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 
 use crate::fixture::{World, key, refused, replacement};
 use crate::history::is_recorded;
-use crate::outcome::Refusal;
 
 fn ban(name: &str, spec: &Value) -> Value {
     json!({"apiVersion": "guideway.dev/v1alpha1", "kind": "Ban", "metadata": {"name": name}, "spec": spec})
@@ -16,15 +15,6 @@ fn ban(name: &str, spec: &Value) -> Value {
 fn refusal(world: &mut World, manifest: Value) -> String {
     let command = world.creation(manifest);
     refused(world.apply(command)).to_string()
-}
-
-#[test]
-fn bans_need_level_8() {
-    let mut world = World::at_level(7);
-    let command = world.creation(ban("a", &json!({"cidrs": ["192.0.2.1"]})));
-    let too_low = Refusal::LevelTooLow { needed: 8, level: 7 };
-    assert_eq!(world.state.check_level(&command), Err(too_low));
-    assert_eq!(World::new().state.check_level(&command), Ok(()));
 }
 
 #[test]

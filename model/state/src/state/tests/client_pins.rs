@@ -4,12 +4,12 @@ use guideway_plan::flow::FlowKey;
 use guideway_plan::node::{Incarnation, NodeId, Protocol};
 use guideway_plan::pin::{PinBatch, PinChange, PinKey};
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use serde_json::{Value, json};
 
 use crate::command::Command;
 use crate::fixture::{World, facts, gateway, key, replacement, udp, udp_route};
 use crate::outcome::Outcome;
-use crate::state::State;
 
 fn backend(name: &str, servers: &[u8]) -> Value {
     let endpoints = Vec::from_iter(
@@ -80,7 +80,7 @@ fn held(world: &World, route: &str) -> Vec<String> {
 
 #[test]
 fn first_commit_wins_until_a_node_replaces_its_version() {
-    let mut world = world(State::LEVEL);
+    let mut world = world(level::CURRENT);
     let before = world.state.pins().last_serial();
     propose(&mut world, 1, "a", 1, None);
     propose(&mut world, 2, "a", 2, None);
@@ -96,7 +96,7 @@ fn first_commit_wins_until_a_node_replaces_its_version() {
 
 #[test]
 fn group_keeps_one_server_until_a_route_loses_it() {
-    let mut world = world(State::LEVEL);
+    let mut world = world(level::CURRENT);
     propose(&mut world, 1, "a", 1, None);
     propose(&mut world, 2, "b", 2, None);
     assert_eq!((held(&world, "a").len(), held(&world, "b").len()), (1, 0));
@@ -107,7 +107,7 @@ fn group_keeps_one_server_until_a_route_loses_it() {
 
 #[test]
 fn endpoint_that_is_ruled_out_loses_its_pins_and_gets_none() {
-    let mut world = world(State::LEVEL);
+    let mut world = world(level::CURRENT);
     let since = |world: &World| {
         world
             .state

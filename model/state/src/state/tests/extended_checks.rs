@@ -12,7 +12,7 @@ use super::oracle::{check_same, restored};
 use crate::command::Command;
 use crate::fixture::{World, backend, gateway, key, route, tcp};
 use crate::naming::Answer;
-use crate::outcome::{Outcome, Refusal};
+use crate::outcome::Outcome;
 
 /// Route `r` leads to Backend `b`; nodes 1, 2 and 3 are live.
 fn world(backend: Value) -> World {
@@ -160,32 +160,8 @@ fn srv_groups_have_weights_and_leave_by_unanimous_vote() {
 }
 
 #[test]
-fn the_new_fields_and_external_names_need_level_8() {
+fn external_names_are_resolved_from_level_8() {
     let mut world = World::at_level(7);
-    for manifest in [
-        checked(1, json!({"agent": {"port": 9}})),
-        checked(1, json!({"active": {"type": "GRPC"}})),
-        checked(1, json!({"active": {"type": "HTTP", "tls": {}}})),
-        checked(1, json!({"active": {"type": "HTTP", "http": {"body": {"text": "a"}}}})),
-        checked(
-            1,
-            json!({"active": {"type": "TLS", "tls": {"clientCertificateRef": {"name": "a"}}}}),
-        ),
-        checked(1, json!({"active": {"retryInterval": "1s"}})),
-        checked(1, json!({"active": {"proxyProtocol": "None"}})),
-        checked(1, json!({"active": {"tcp": {"steps": [{"connect": {}}]}}})),
-        backend("b", json!([{"srv": {"name": "db.test"}}])),
-        backend("b", json!([{"ip": "10.0.0.1", "port": 1, "healthCheck": {"port": 2}}])),
-    ] {
-        let command = world.creation(manifest.clone());
-        assert_eq!(
-            world.state.check_level(&command),
-            Err(Refusal::LevelTooLow { needed: 8, level: 7 }),
-            "{manifest}"
-        );
-    }
-    let released = world.creation(checked(1, json!({"active": {"type": "TLS", "tls": {"hostname": "a"}}})));
-    assert_eq!(world.state.check_level(&released), Ok(()));
     let spec = json!({"type": "ExternalName", "externalName": "db.test", "ports": [{"port": 1}]});
     world.create(json!({"kind": "Service", "metadata": {"name": "s"}, "spec": spec}));
     assert_eq!(world.state.hostnames().count(), 0);

@@ -312,25 +312,9 @@ fn findings_survive_snapshot() {
 }
 
 #[test]
-fn forwarding_loop_has_priority_and_needs_level_7() {
+fn forwarding_loop_has_priority() {
     let mut world = world();
     let causes = [Cause::NoEndpoints, Cause::ForwardingLoop];
     report(&mut world, 1, subject("pg", "default/r"), &causes);
     assert_eq!(reason(&world, "r"), "ForwardingLoop");
-
-    let mut old = self::world().state.clone();
-    old.level = State::OLDEST_LEVEL;
-    let found = BTreeMap::from([(subject("pg", "default/r"), causes.map(finding).to_vec())]);
-    let (node, incarnation) = (NodeId(1), Incarnation(1));
-    let findings = old.findings_report(node, incarnation, &found);
-    assert_eq!(findings, [(subject("pg", "default/r"), vec![finding(causes[0])])]);
-    let check = |findings| {
-        old.check_level(&Command::ReportFindings {
-            node,
-            incarnation,
-            findings,
-        })
-    };
-    assert_eq!(check(findings), Ok(()));
-    assert!(matches!(check(Vec::from_iter(found)), Err(Refusal::LevelTooLow { .. })));
 }

@@ -486,7 +486,6 @@ fn a_witness_breaks_a_tie_and_abstains_otherwise() {
         incarnation,
         facts,
     };
-    assert!(World::at_level(8).state.check_level(&command).is_err());
     world.apply(command);
     let is_down = |world: &World| world.state.is_down(&endpoint(world, 1));
     vote(&mut world, 1, 1, false);

@@ -3,6 +3,7 @@
 use guideway_plan::node::{Incarnation, NodeId};
 use guideway_plan::plan::{EndpointPhase, Entry, ListenerService, Plan};
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::object::{FieldValidation, Object};
 use serde_json::{Value, json};
 
@@ -14,7 +15,6 @@ use crate::fixture::{
 };
 use crate::outcome::{Outcome, Refusal};
 use crate::plan::tests::compile_small;
-use crate::state::State;
 
 /// A cluster that compares its incremental status and plan with a full recomputation after every write.
 struct Checked {
@@ -31,7 +31,7 @@ impl Checked {
     }
 
     fn new() -> Checked {
-        Checked::at_level(State::LEVEL)
+        Checked::at_level(level::CURRENT)
     }
 
     fn command(&mut self, json: Value) -> Command {
@@ -390,7 +390,7 @@ fn pool_cannot_forbid_existing_sharing() {
 
 #[test]
 fn flow_quota_is_divided_among_listeners_at_every_level() {
-    for level in [7, State::LEVEL] {
+    for level in [7, level::CURRENT] {
         let mut cluster = Checked::at_level(level);
         cluster.write(gateway("edge", json!([tcp("a", 1), udp("b", 2), tls("c", 3, "")])));
         cluster.write(gateway("unrouted", json!([tcp("a", 4)])));
@@ -428,23 +428,6 @@ fn flow_quota_covers_route_on_foreign_listener() {
     cluster.write(guest);
     cluster.write(in_shop(quota(json!({"guideway.dev/flows": "50"}))));
     assert_eq!(cluster.limits(), [Some(50), None]);
-}
-
-#[test]
-fn isolation_fields_need_level_8() {
-    let mut world = World::at_level(7);
-    for json in [
-        policy(json!({"endpointAddresses": []})),
-        policy(json!({"forwardingModes": ["Proxy"]})),
-        exclusive_pool("203.0.113.15"),
-        quota(json!({"guideway.dev/addresses": "1"})),
-    ] {
-        let command = world.creation(json.clone());
-        let refusal = Refusal::LevelTooLow { needed: 8, level: 7 };
-        assert_eq!(world.state.check_level(&command), Err(refusal), "{json}");
-    }
-    let flows = object(quota(json!({"guideway.dev/flows": "1"})));
-    assert!(world.state.warnings_for(&flows, &[])[0].contains("only upgraded nodes"));
 }
 
 #[test]

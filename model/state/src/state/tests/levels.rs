@@ -1,6 +1,7 @@
 //! The cluster level: it rises only by `Finalize`, and keeps older binaries out afterwards.
 
 use guideway_plan::node::{Incarnation, NodeId};
+use guideway_resources::level;
 use guideway_resources::meta::UnixMillis;
 use serde_json::json;
 
@@ -9,11 +10,11 @@ use crate::fixture::{World, facts_at, gateway, init_cluster_at, refused, route, 
 use crate::outcome::{Outcome, Refusal};
 use crate::state::State;
 
-const FINALIZE: Command = Command::Finalize { level: 7 };
+const FINALIZE: Command = Command::Finalize { level: level::CURRENT };
 
-/// Nodes `a` and `b` at level 6.
+/// Nodes `a` and `b` at the level of the last release.
 fn released() -> World {
-    let mut world = World::at_level(6);
+    let mut world = World::at_level(level::PREVIOUS);
     world.add_node("b");
     world
 }
@@ -41,7 +42,7 @@ fn snapshot_header(world: &World) -> String {
 
 #[test]
 fn new_cluster_starts_at_newest_level() {
-    assert_eq!(World::new().state.level(), State::LEVEL);
+    assert_eq!(World::new().state.level(), level::CURRENT);
 }
 
 #[test]
@@ -58,55 +59,69 @@ fn init_refuses_unreleased_levels() {
 #[test]
 fn node_changes_do_not_raise_level() {
     let mut world = released();
-    for (node, name, level) in [(1, "a", 7), (2, "b", 7), (2, "b", 6)] {
+    for (node, name, level) in [
+        (1, "a", level::CURRENT),
+        (2, "b", level::CURRENT),
+        (2, "b", level::PREVIOUS),
+    ] {
         assert_eq!(restart(&mut world, node, name, level), Outcome::Done);
-        assert_eq!(world.state.level(), 6);
+        assert_eq!(world.state.level(), level::PREVIOUS);
     }
     assert_eq!(world.apply(Command::RemoveNode { node: NodeId(2) }), Outcome::Done);
-    assert_eq!(world.state.level(), 6);
-    assert!(snapshot_header(&world).contains("\"version\":3,"));
+    assert_eq!(world.state.level(), level::PREVIOUS);
+    assert!(snapshot_header(&world).contains("\"version\":7,"));
 }
 
 #[test]
 fn finalize_needs_all_members_upgraded() {
     let mut world = released();
-    restart(&mut world, 1, "a", 7);
-    assert_eq!(world.state.check_level(&FINALIZE), Err(too_old("b", 7)));
+    restart(&mut world, 1, "a", level::CURRENT);
+    assert_eq!(world.state.check_level(&FINALIZE), Err(too_old("b", level::CURRENT)));
     assert_eq!(
         world.state.check_level(&Command::Together(vec![FINALIZE])),
         Err(Refusal::Together {
             place: 0,
-            refusal: Box::new(too_old("b", 7))
+            refusal: Box::new(too_old("b", level::CURRENT))
         })
     );
-    restart(&mut world, 2, "b", 7);
+    restart(&mut world, 2, "b", level::CURRENT);
     let incarnation = world.state.node(NodeId(2)).and_then(|record| record.incarnation);
     world.node_down(2, incarnation.expect("it has started").0);
     assert_eq!(
         world.state.check_level(&FINALIZE),
         Err(Refusal::NodeNotLive("b".to_owned()))
     );
-    restart(&mut world, 2, "b", 7);
+    restart(&mut world, 2, "b", level::CURRENT);
     assert_eq!(world.state.check_level(&FINALIZE), Ok(()));
     assert_eq!(world.apply(FINALIZE), Outcome::Done);
-    assert_eq!(world.state.level(), 7);
-    assert!(snapshot_header(&world).contains("\"version\":4,"));
+    assert_eq!(world.state.level(), level::CURRENT);
+    assert!(snapshot_header(&world).contains("\"version\":8,"));
 }
 
 #[test]
-fn new_commands_are_refused_before_finalize() {
-    let report = Command::ReportNonlocal {
-        node: NodeId(1),
-        incarnation: Incarnation(1),
-        addresses: [].into(),
-    };
-    let mut world = released();
-    assert_eq!(
-        world.state.check_level(&report),
-        Err(Refusal::LevelTooLow { needed: 7, level: 6 })
-    );
-    world.apply(FINALIZE);
-    assert_eq!(world.state.check_level(&report), Ok(()));
+fn a_cluster_that_is_too_old_only_tracks_its_members_and_finalizes() {
+    for old in level::OLDEST..level::PREVIOUS {
+        let mut world = World::at_level(old);
+        world.add_node("b");
+        world.node_down(2, 1);
+        let write = world.creation(secret("key"));
+        let too_low = Refusal::LevelTooLow {
+            needed: level::PREVIOUS,
+            level: old,
+        };
+        assert_eq!(world.state.check_level(&write), Err(too_low));
+        assert_eq!(
+            world.state.check_level(&Command::RemoveNode { node: NodeId(2) }),
+            Ok(())
+        );
+        assert_eq!(world.state.check_level(&FINALIZE), Err(too_old("a", level::CURRENT)));
+
+        // Neither node has reported a new binary, and one is down.
+        let migration = Command::Finalize { level: level::PREVIOUS };
+        assert_eq!(world.state.check_level(&migration), Ok(()));
+        world.apply(migration);
+        assert_eq!(world.state.check_level(&write), Ok(()));
+    }
 }
 
 #[test]
@@ -118,7 +133,6 @@ fn finalize_enables_previously_ignored_settings() {
     plain["spec"]["parentRefs"][0]["sectionName"] = json!("mqtt");
     world.create(plain);
     assert_eq!(world.listener("edge", "mqtt").attached_routes, 0);
-    restart(&mut world, 1, "a", 7);
     assert_eq!(world.apply(FINALIZE), Outcome::Done);
     assert_eq!(world.listener("edge", "mqtt").attached_routes, 1);
 }
@@ -127,18 +141,21 @@ fn finalize_enables_previously_ignored_settings() {
 fn level_never_decreases() {
     let mut world = World::new();
     assert_eq!(world.apply(Command::Finalize { level: 6 }), Outcome::Done);
-    assert_eq!(world.state.level(), State::LEVEL);
+    assert_eq!(world.state.level(), level::CURRENT);
 }
 
 #[test]
 fn old_binary_is_refused_after_finalize() {
     let mut world = World::new();
-    for level in State::OLDEST_LEVEL..State::LEVEL {
-        assert_eq!(refused(restart(&mut world, 1, "a", level)), too_old("a", State::LEVEL));
+    for level in level::OLDEST..level::CURRENT {
+        assert_eq!(
+            refused(restart(&mut world, 1, "a", level)),
+            too_old("a", level::CURRENT)
+        );
         let node = facts_at(level, "b");
         assert_eq!(
             refused(world.apply(Command::JoinNode { node })),
-            too_old("b", State::LEVEL)
+            too_old("b", level::CURRENT)
         );
     }
     assert_eq!(world.state.nodes().count(), 1);
@@ -146,11 +163,7 @@ fn old_binary_is_refused_after_finalize() {
 
 #[test]
 fn newest_level_names_this_version() {
-    let (first, this) = (State::first_version_of(State::LEVEL), env!("CARGO_PKG_VERSION"));
     let numbers =
         |version: &str| -> Vec<u32> { version.split('.').map(|part| part.parse().expect("a number")).collect() };
-    assert!(numbers(first.expect("a known level")) <= numbers(this));
-    assert_eq!(State::first_version_of(6), Some("0.1.0"));
-    assert_eq!(State::first_version_of(7), Some("0.2.0"));
-    assert_eq!(State::first_version_of(State::LEVEL + 1), None);
+    assert!(numbers(level::release(level::CURRENT).version) <= numbers(env!("CARGO_PKG_VERSION")));
 }

@@ -171,12 +171,6 @@ fn multi_use_token_enforces_node_limit() {
         expires: UnixMillis(world.state.time().0 + 3_600_000),
         nodes: Some(2),
     };
-    let mut released = world.state.clone();
-    released.level = State::OLDEST_LEVEL;
-    assert!(matches!(
-        released.check_level(&create),
-        Err(Refusal::LevelTooLow { needed: 7, .. })
-    ));
     assert_eq!(world.apply(create), Outcome::Done);
     let mut join = |name, key| admit(&mut world, name, Digest([key; 32]), "t", SECRET);
     assert_eq!(join("b", 1), Outcome::NodeId(NodeId(2)));

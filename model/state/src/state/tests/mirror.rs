@@ -49,22 +49,6 @@ fn put(world: &mut World, source: &str, manifests: &[Value]) -> Vec<Outcome> {
 }
 
 #[test]
-fn mirrored_fields_need_their_level() {
-    let policy = |mode: &str| {
-        json!({
-            "apiVersion": "guideway.dev/v1alpha1", "kind": "BackendTrafficPolicy", "metadata": {"namespace": "default", "name": "db"},
-            "spec": {"targetRefs": [{"group": "", "kind": "Service", "name": "db"}], "forwarding": {"mode": mode}},
-        })
-    };
-    let command = |mode| Command::Mirror(Box::new(mirror(&world(), "east", &[service("db", 80), policy(mode)])));
-    let old = World::at_level(7).state;
-    assert_eq!(old.check_level(&command("NAT")), Ok(()));
-    let too_low = Refusal::LevelTooLow { needed: 8, level: 7 };
-    assert_eq!(old.check_level(&command("Auto")), Err(too_low));
-    assert_eq!(world().state.check_level(&command("Auto")), Ok(()));
-}
-
-#[test]
 fn local_write_is_refused_and_names_source() {
     let mut world = world();
     put(&mut world, "east", &[service("db", 80)]);

@@ -1,6 +1,7 @@
 //! Objects: create, replace, delete, list, changes.
 
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::meta::Uid;
 use guideway_resources::validation::CauseReason;
 use serde_json::{Value, json};
@@ -17,7 +18,7 @@ use crate::state::{ChangeKind, State};
 fn init_runs_once_and_creates_built_ins() {
     let mut world = World::new();
     assert!(world.state.is_initialised());
-    assert_eq!(world.state.level(), State::LEVEL);
+    assert_eq!(world.state.level(), level::CURRENT);
     assert_eq!(world.state.cluster(), Some(&Uid("cluster".to_owned())));
     assert_eq!(world.state.seed().0, *b"0123456789abcdef");
     assert_eq!(refused(world.apply(init_cluster())), Refusal::AlreadyInitialised);

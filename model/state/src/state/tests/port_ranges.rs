@@ -135,14 +135,3 @@ fn exposure_policies_and_quotas_count_every_port() {
         world.create(policy("range", 100, 149));
     }
 }
-
-#[test]
-fn ranges_and_start_tls_need_level_7() {
-    let mut start_tls = policy("range", 100, 200);
-    start_tls["spec"] = json!({"targetRefs": start_tls["spec"]["targetRefs"], "tls": {"startTLS": "PostgreSQL"}});
-    for object in [policy("range", 100, 200), start_tls] {
-        let mut world = World::at_level(State::OLDEST_LEVEL);
-        let command = world.creation(object);
-        assert!(world.state.check_level(&command).is_err());
-    }
-}

@@ -73,14 +73,6 @@ fn events(world: &World) -> Vec<RebalanceEvent> {
 }
 
 #[test]
-fn rebalances_need_level_8() {
-    let mut world = World::at_level(7);
-    let command = world.creation(rebalance("a", "r"));
-    let too_low = Refusal::LevelTooLow { needed: 8, level: 7 };
-    assert_eq!(world.state.check_level(&command), Err(too_low));
-}
-
-#[test]
 fn admission_needs_an_idle_route_and_room() {
     let mut world = world();
     for name in ["s", "t", "u", "v"] {

@@ -6,6 +6,7 @@ use guideway_plan::flow::FlowKey;
 use guideway_plan::node::{BindResult, Incarnation, NodeId, Protocol};
 use guideway_plan::pin::{PinBatch, PinChange, PinKey};
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::object::Object;
 use serde_json::json;
 
@@ -19,7 +20,7 @@ use crate::state::{SnapshotDecodeError, State};
 
 /// One of everything that a snapshot holds.
 fn world() -> World {
-    world_at(State::LEVEL)
+    world_at(level::CURRENT)
 }
 
 fn world_at(level: u32) -> World {

@@ -123,12 +123,10 @@ fn bans_are_accepted_again() {
 }
 
 #[test]
-fn it_needs_level_10_and_never_moves_the_time_ahead() {
+fn it_never_moves_the_time_ahead() {
     let command = Command::SetTimeBack {
         to: UnixMillis(u64::MAX),
     };
-    let too_low = Refusal::LevelTooLow { needed: 10, level: 9 };
-    assert_eq!(World::at_level(9).state.check_level(&command), Err(too_low));
     let mut world = World::new();
     let before = world.state.time();
     world.apply_in_same_second(command);

@@ -269,16 +269,6 @@ fn routes_that_a_lease_cannot_cover_are_not_resolved() {
 }
 
 #[test]
-fn it_needs_level_9() {
-    let mut world = World::at_level(8);
-    let command = world.creation(database());
-    assert_eq!(
-        world.state.check_level(&command),
-        Err(Refusal::LevelTooLow { needed: 9, level: 8 })
-    );
-}
-
-#[test]
 fn swapping_primary_and_standby_warns() {
     let with_standby = |standby: u8, settings: &Value| {
         let endpoints = [1, 2].map(|last| json!({"ip": server(last).ip(), "port": 80, "backup": last == standby}));

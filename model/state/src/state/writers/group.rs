@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use guideway_resources::level;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{Backend, WriterPhase};
 
@@ -46,7 +47,7 @@ impl State {
                 "spec.singleWriter: a Backend in another namespace also has the server {server}, and may choose another writer; use one \
                  Backend for both, with a ReferenceGrant"
             )
-        } else if self.level < State::WRITER_GROUPS {
+        } else if self.level < level::WRITER_GROUPS {
             format!(
                 "spec.singleWriter: {other} also has the server {server}, and may choose another writer until you run `guideway \
                  cluster finalize`"
@@ -61,7 +62,7 @@ impl State {
     /// A Backend and those that must have the same writer, directly or through others.
     pub(super) fn writer_group(&self, key: &ObjectKey) -> BTreeSet<ObjectKey> {
         let (mut group, mut unvisited) = (BTreeSet::from([key.clone()]), vec![key.clone()]);
-        while let Some(member) = unvisited.pop().filter(|_| self.level >= State::WRITER_GROUPS) {
+        while let Some(member) = unvisited.pop().filter(|_| self.level >= level::WRITER_GROUPS) {
             let backend = self
                 .backend(&member)
                 .filter(|backend| backend.spec.single_writer.is_some());

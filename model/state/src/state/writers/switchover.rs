@@ -1,5 +1,6 @@
 //! The steps of a switchover.
 
+use guideway_resources::level;
 use guideway_resources::meta::{Timestamp, after};
 use guideway_resources::object::ObjectKey;
 use guideway_resources::resource::{SwitchoverPhase, SwitchoverStatus};
@@ -41,7 +42,7 @@ impl State {
         }
         let now = Timestamp::from(self.time);
         let mut expires = Timestamp::from(after(self.time, SWITCHOVER_TIMEOUT_MS));
-        let is_timed_by_leader = self.level >= State::WRITER_GROUPS;
+        let is_timed_by_leader = self.level >= level::WRITER_GROUPS;
         let mut others = self.writer_group(key).into_iter().filter(|other| other != key);
         let is_group_busy = others.any(|other| self.writer(&other).is_some_and(|writer| writer.switchover.is_some()));
         self.update_writer(batch, key, |writer| {

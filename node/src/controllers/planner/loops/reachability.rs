@@ -94,8 +94,7 @@ impl<'a> Reachability<'a> {
             (BindAddress::NodeDefault, _) => self.has_address(id, node, ip),
             (BindAddress::Exactly(_), _) => {
                 // A node reports the addresses that it lacks before it reports its binds.
-                let is_reported =
-                    self.state.level() >= State::NONLOCAL_ADDRESSES && node.live && node.binds.contains_key(&socket);
+                let is_reported = node.live && node.binds.contains_key(&socket);
                 (is_reported && !node.nonlocal_addresses.contains(&ip)) || self.has_address(id, node, ip)
             }
         }

@@ -116,14 +116,13 @@ fn refused_object_is_reported_and_the_others_are_restored() {
 }
 
 #[test]
-fn pending_revisions_are_bounded_and_need_level_8() {
+fn pending_revisions_are_bounded() {
     let mut world = World::new();
     for number in 0..Unconfirmed::MAX_PENDING_PER_USER {
         let command = world.creation(config_map("default", &format!("map-{number}"), ""));
         world.apply(within_a_minute(vec![command]));
     }
     let command = within_a_minute(vec![world.creation(config_map("default", "a", "new"))]);
-    assert!(World::at_level(7).state.check_level(&command).is_err());
     assert!(matches!(refused(world.apply(command)), Refusal::TooMany { .. }));
     assert_eq!(values(&world)[0], "none");
 }

@@ -197,12 +197,3 @@ fn check_of_a_second_route_keeps_the_epoch() {
         );
     }
 }
-
-#[test]
-fn tls_of_the_galera_check_needs_level_10() {
-    let (mut world, mut json) = (World::at_level(9), database());
-    json["spec"]["healthCheck"] = json!({"active": {"type": "Galera", "tls": {"insecureSkipVerify": true}}});
-    let command = world.creation(json);
-    let refusal = Refusal::LevelTooLow { needed: 10, level: 9 };
-    assert_eq!(world.state.check_level(&command), Err(refusal));
-}
