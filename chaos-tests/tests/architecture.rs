@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use guideway_chaos_tests::repository::{self, Graph};
 
 /// Our crates that each of our crates may need directly.
-const MAY_SEE: [(&str, &[&str]); 40] = [
+const MAY_SEE: [(&str, &[&str]); 39] = [
     ("metrics", &[]),
     ("maglev", &[]),
     ("resources", &["maglev"]),
@@ -16,27 +16,38 @@ const MAY_SEE: [(&str, &[&str]); 40] = [
     ("status", &["maglev", "plan", "resources"]),
     ("compiler", &["maglev", "plan", "resources", "status"]),
     ("state", &["compiler", "maglev", "plan", "resources", "status"]),
-    ("model", &["compiler", "plan", "resources", "state", "status"]),
     ("identity", &[]),
     ("x509", &[]),
-    ("consensus", &["identity", "metrics", "model"]),
+    ("consensus", &["identity", "metrics", "plan", "resources", "state"]),
     ("accounting", &["metrics", "plan"]),
     ("dataplane", &["accounting", "maglev", "metrics", "plan", "x509"]),
     ("health", &["metrics", "plan", "x509"]),
     ("netlink", &[]),
     ("vip", &["metrics", "netlink", "plan"]),
     ("forwarding", &["accounting", "metrics", "netlink", "plan"]),
-    ("kubernetes", &["metrics", "model"]),
-    ("expose", &["model"]),
-    ("https", &["model", "x509"]),
-    ("acme", &["https", "model"]),
+    ("kubernetes", &["metrics", "plan", "resources", "state", "status"]),
+    ("expose", &["resources"]),
+    ("https", &["resources", "x509"]),
+    ("acme", &["https", "plan", "resources", "state"]),
     ("import", &["plan"]),
-    ("duties", &["model"]),
-    ("oidc", &["https", "model"]),
-    ("api", &["expose", "identity", "metrics", "model", "oidc"]),
-    ("system", &["model"]),
-    ("config", &["consensus", "dataplane", "https", "model", "system"]),
-    ("client", &["identity", "model", "oidc", "system"]),
+    ("duties", &["plan", "resources", "state"]),
+    ("oidc", &["https", "resources"]),
+    (
+        "api",
+        &[
+            "expose",
+            "identity",
+            "metrics",
+            "oidc",
+            "plan",
+            "resources",
+            "state",
+            "status",
+        ],
+    ),
+    ("system", &["plan", "resources"]),
+    ("config", &["consensus", "dataplane", "https", "resources", "system"]),
+    ("client", &["identity", "oidc", "plan", "resources", "system"]),
     (
         "admin",
         &[
@@ -45,13 +56,23 @@ const MAY_SEE: [(&str, &[&str]); 40] = [
             "consensus",
             "dataplane",
             "identity",
-            "model",
+            "plan",
+            "resources",
+            "state",
             "system",
         ],
     ),
     (
         "host-check",
-        &["admin", "client", "config", "dataplane", "forwarding", "model", "vip"],
+        &[
+            "admin",
+            "client",
+            "config",
+            "dataplane",
+            "forwarding",
+            "resources",
+            "vip",
+        ],
     ),
     (
         "demo",
@@ -71,8 +92,11 @@ const MAY_SEE: [(&str, &[&str]); 40] = [
             "identity",
             "import",
             "kubernetes",
-            "model",
             "oidc",
+            "plan",
+            "resources",
+            "state",
+            "status",
             "system",
             "vip",
         ],
@@ -82,25 +106,27 @@ const MAY_SEE: [(&str, &[&str]); 40] = [
         &[
             "acme",
             "admin",
+            "api",
             "cli",
             "client",
             "config",
-            "host-check",
-            "system",
-            "api",
             "consensus",
             "dataplane",
             "duties",
             "forwarding",
             "health",
+            "host-check",
             "https",
             "identity",
             "kubernetes",
             "maglev",
             "metrics",
-            "model",
             "netlink",
             "oidc",
+            "plan",
+            "resources",
+            "state",
+            "system",
             "vip",
             "x509",
         ],
@@ -108,16 +134,44 @@ const MAY_SEE: [(&str, &[&str]); 40] = [
     ("netns", &[]),
     ("chaos-tests", &["netns"]),
     ("programs", &["chaos-tests"]),
-    ("mutant", &["model", "node"]),
+    ("mutant", &["node", "plan", "resources", "state"]),
     (
         "fuzz",
-        &["api", "consensus", "dataplane", "health", "import", "model", "vip"],
+        &[
+            "api",
+            "consensus",
+            "dataplane",
+            "health",
+            "import",
+            "plan",
+            "resources",
+            "state",
+            "vip",
+        ],
     ),
     (
         "simulation",
-        &["dataplane", "duties", "health", "maglev", "model", "vip"],
+        &[
+            "dataplane",
+            "duties",
+            "health",
+            "maglev",
+            "plan",
+            "resources",
+            "state",
+            "vip",
+        ],
     ),
     ("bench", &[]),
+];
+
+/// The top-level directories, lowest first. A crate imports only from its own directory and from lower layers.
+const DIRECTORIES: [&[&str]; 5] = [
+    &["model"],
+    &["foundation"],
+    &["api", "consensus", "dataplane", "integrations"],
+    &["node"],
+    &["bench", "chaos-tests"],
 ];
 
 /// The top-level modules of the large crates, lowest first. A module imports only those before it, so there is no cycle.
@@ -145,7 +199,7 @@ const LAYERS: [(&str, &str); 9] = [
     (
         "model/state",
         "admin_request built_in_roles cluster_keys history naming outcome user_event command state wire fixture \
-         serving problems impact inventory plan rbac review",
+         serving problems impact inventory plan rbac review level_changes",
     ),
     (
         "api",
@@ -185,7 +239,7 @@ const NEVER_REACHES: [(&str, &[&str]); 8] = [
         ],
     ),
     (
-        "model",
+        "state",
         &[
             "tokio", "rand", "mio", "socket2", "rustix", "axum", "hyper", "openraft", "sled", "tracing", "metrics",
         ],
@@ -299,6 +353,33 @@ fn crates_see_only_what_they_may() {
             forbidden.is_empty(),
             "{name} depends on {forbidden:?}; it may see only {may:?}"
         );
+    }
+}
+
+#[test]
+fn no_import_runs_upward_between_directories() {
+    let graph = Graph::load();
+    let directory = |name: &str| {
+        let root = &graph.member(name).roots[0];
+        let inside = root.strip_prefix(repository::root()).unwrap_or(root);
+        inside
+            .iter()
+            .next()
+            .expect("a directory")
+            .to_string_lossy()
+            .into_owned()
+    };
+    let layer = |directory: &str| DIRECTORIES.iter().position(|layer| layer.contains(&directory));
+    for package in graph.members() {
+        let name = package.name.strip_prefix("guideway-").unwrap_or(&package.name);
+        for needed in graph.own_needs(package) {
+            let (own, other) = (directory(name), directory(&needed));
+            assert!(layer(&own).is_some(), "add {own} to DIRECTORIES");
+            assert!(
+                own == other || layer(&other) < layer(&own),
+                "{own}/{name} imports {other}/{needed}"
+            );
+        }
     }
 }
 

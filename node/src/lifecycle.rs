@@ -111,7 +111,7 @@ pub enum StartError {
 
 /// A task exited unexpectedly.
 #[derive(Debug, thiserror::Error)]
-pub enum TaskEnded {
+pub(crate) enum TaskEnded {
     /// A controller or server task.
     #[error("a task of the node exited unexpectedly{}", .panic.as_ref().map(|panic| format!(": {panic}")).unwrap_or_default())]
     Own {
@@ -138,7 +138,7 @@ impl Node {
     }
 
     /// Waits until a task exits unexpectedly, which leaves the node degraded.
-    pub async fn task_ended(&mut self) -> TaskEnded {
+    pub(crate) async fn task_ended(&mut self) -> TaskEnded {
         let ended = tokio::select! {
             Some(ended) = self.workers.running.join_next() => ended,
             Some(ended) = self.servers.running.join_next() => ended,

@@ -122,13 +122,8 @@ impl Provider {
         scopes.any(|supported| supported == scope)
     }
 
-    /// The URL at which the user signs in. The scope `openid` is implied.
-    pub fn authorization_url(&self, client_id: &str, request: &Authorization, scopes: &[String]) -> String {
-        self.authorization_url_with(client_id, request, scopes, &BTreeMap::new())
-    }
-
-    /// [`Provider::authorization_url`] with more parameters. An empty `prompt` removes the default one.
-    pub fn authorization_url_with(
+    /// The URL at which the user signs in, with the provider's further parameters. An empty `prompt` removes the default one.
+    pub fn authorization_url(
         &self,
         client_id: &str,
         request: &Authorization,

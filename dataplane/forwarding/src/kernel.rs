@@ -114,7 +114,7 @@ pub struct TestRun {
 }
 
 /// The capabilities that this process lacks for kernel forwarding, with the remedy. [`probe`] tests the kernel.
-pub fn missing_prerequisite() -> Option<String> {
+pub(crate) fn missing_prerequisite() -> Option<String> {
     let held = capabilities(None).map_or(CapabilitySet::empty(), |sets| sets.effective);
     let needs = [
         (CapabilitySet::BPF | CapabilitySet::SYS_ADMIN, "CAP_BPF"),

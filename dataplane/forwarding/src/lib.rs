@@ -89,7 +89,7 @@ mod verdict;
 
 pub use self::forwarder::{Forwarder, PreloadedProgram, Pull};
 pub use self::host::interfaces_with_lro;
-pub use self::kernel::{LoadError, Privileges, TestRun, missing_prerequisite, probe};
+pub use self::kernel::{LoadError, Privileges, TestRun, probe};
 pub use self::problem::{HostProblem, ProbeResults};
 pub use self::session::{Event, Failure, MoveCounts, Observer, PinMove, Reason, Report};
 pub use self::settings::{Cluster, Config, FloatingAddress, Member};

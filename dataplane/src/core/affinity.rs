@@ -225,7 +225,7 @@ impl Affinities {
     }
 
     /// Takes the count of entries evicted or not created because the table was full.
-    pub fn take_shed(&mut self) -> u64 {
+    pub(crate) fn take_shed(&mut self) -> u64 {
         std::mem::take(&mut self.shed)
     }
 

@@ -68,7 +68,7 @@ pub fn together(one: &Rate, other: &Rate) -> Rate {
 }
 
 /// The lower rate with the smaller burst.
-pub fn lesser(one: &Rate, other: &Rate) -> Rate {
+pub(crate) fn lesser(one: &Rate, other: &Rate) -> Rate {
     let flow = |rate: &Rate, other: &Rate| u128::from(rate.amount) * other.period.as_nanos();
     let slower = if flow(one, other) <= flow(other, one) {
         one

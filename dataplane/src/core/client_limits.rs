@@ -181,7 +181,7 @@ impl<M: Clone> ClientTable<M> {
     }
 
     /// Takes the count of early evictions.
-    pub fn take_shed(&mut self) -> u64 {
+    pub(crate) fn take_shed(&mut self) -> u64 {
         std::mem::take(&mut self.shed)
     }
 

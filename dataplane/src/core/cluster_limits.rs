@@ -142,7 +142,7 @@ impl Coordinator {
     }
 
     /// Whether there is a limit to exchange reports for.
-    pub fn has_limits(&self) -> bool {
+    pub(crate) fn has_limits(&self) -> bool {
         !self.limits.is_empty()
     }
 
@@ -191,7 +191,7 @@ impl Coordinator {
     }
 
     /// The sessions that the peers have at each endpoint of a pool.
-    pub fn remote_load(&self, pool: &PoolId) -> BTreeMap<SocketAddr, u64> {
+    pub(crate) fn remote_load(&self, pool: &PoolId) -> BTreeMap<SocketAddr, u64> {
         let mut sum: BTreeMap<SocketAddr, u64> = BTreeMap::new();
         let loads = self.peers.reports().filter_map(|report| report.loads.get(pool));
         for (endpoint, sessions) in loads.flatten() {
@@ -202,7 +202,7 @@ impl Coordinator {
     }
 
     /// The current state.
-    pub fn take_status(&mut self) -> Status {
+    pub(crate) fn take_status(&mut self) -> Status {
         let view = self.peers.view();
         let mut status = Status {
             lost_peers: view.lost(),

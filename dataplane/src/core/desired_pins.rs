@@ -13,7 +13,7 @@ use guideway_plan::pin::{PinKey, Replacement};
 use crate::core::time::Micros;
 
 /// The minimum age for pinning a redispatched session, since most of them end soon.
-pub const PROVEN: Duration = Duration::from_secs(5);
+pub(crate) const PROVEN: Duration = Duration::from_secs(5);
 
 /// A single request and reply finish within this time.
 const SINGLE_EXCHANGE: Duration = Duration::from_secs(1);
@@ -122,7 +122,7 @@ impl Needs {
     }
 
     /// The number of unreported changes.
-    pub fn untold(&self) -> usize {
+    pub(crate) fn untold(&self) -> usize {
         self.unreported.len()
     }
 }

@@ -17,7 +17,7 @@ use guideway_plan::health::{EjectionCause, Passive};
 use crate::core::time::Micros;
 
 /// The minimum attempts in a window for the failure percentage to apply.
-pub const JUDGED: u32 = 20;
+pub(crate) const JUDGED: u32 = 20;
 
 /// The cap on doublings. The maximum ejection time is reached much earlier.
 const DOUBLINGS: u32 = 32;
@@ -37,7 +37,7 @@ pub enum Event {
 
 /// Whether an endpoint is ejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EjectionState {
+pub(crate) enum EjectionState {
     /// In service since this time.
     In(Micros),
     /// Ejected until this time.
@@ -113,7 +113,7 @@ impl Machine {
     }
 
     /// Ejects the endpoint and returns the end time.
-    pub fn eject(&mut self, passive: &Passive, now: Micros) -> Micros {
+    pub(crate) fn eject(&mut self, passive: &Passive, now: Micros) -> Micros {
         self.settle(now);
         let doublings = self.left(passive, now);
         let factor = 1u32.checked_shl(doublings).unwrap_or(u32::MAX);
@@ -133,7 +133,7 @@ impl Machine {
     }
 
     /// Skips an ejection because too many endpoints are ejected, and resets the failure counts.
-    pub fn skip_ejection(&mut self) {
+    pub(crate) fn skip_ejection(&mut self) {
         *self = Machine {
             standing: self.standing,
             doublings: self.doublings,

@@ -101,7 +101,7 @@ impl Timeouts {
 
     /// When to start detecting keepalive probes; `None` if disabled. It is halfway to the idle timeout, so that any
     /// shorter probe interval is observed.
-    pub fn listens_from(&self, moments: &Moments) -> Option<Micros> {
+    pub(crate) fn listens_from(&self, moments: &Moments) -> Option<Micros> {
         (self.hears_keepalive && self.idle >= MIN_KEEPALIVE_IDLE).then(|| moments.touched.after(self.idle / 2))
     }
 

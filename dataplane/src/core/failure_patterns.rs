@@ -9,7 +9,7 @@ use crate::core::selection::ConnectFailure;
 use crate::core::session::Side;
 
 /// A client that waited less than this for an answer may have left for any reason.
-pub const WAITED: Duration = Duration::from_secs(1);
+pub(crate) const WAITED: Duration = Duration::from_secs(1);
 /// An endpoint's close after this much idle time is attributed to its idle timeout.
 pub const SILENCE: Duration = Duration::from_secs(5);
 /// Beyond this many unanswered bytes, the protocol is assumed to be one-way.
@@ -34,19 +34,19 @@ impl TrafficFlags {
     /// Continues after the TCP handshake with the endpoint.
     pub const CONNECTED: TrafficFlags = TrafficFlags(1);
     /// The client's first bytes are a ClientHello.
-    pub const HELLO: TrafficFlags = TrafficFlags(2);
+    pub(crate) const HELLO: TrafficFlags = TrafficFlags(2);
     /// The endpoint's first bytes are a TLS record.
-    pub const ANSWERED_WITH_TLS: TrafficFlags = TrafficFlags(4);
+    pub(crate) const ANSWERED_WITH_TLS: TrafficFlags = TrafficFlags(4);
     /// That record is an alert.
-    pub const ANSWERED_WITH_ALERT: TrafficFlags = TrafficFlags(8);
+    pub(crate) const ANSWERED_WITH_ALERT: TrafficFlags = TrafficFlags(8);
     /// The endpoint sent a client certificate alert during the handshake.
-    pub const CERTIFICATE_ALERT: TrafficFlags = TrafficFlags(16);
+    pub(crate) const CERTIFICATE_ALERT: TrafficFlags = TrafficFlags(16);
     /// The endpoint has already been counted as silent.
     pub const COUNTED: TrafficFlags = TrafficFlags(32);
     /// The endpoint closed right after the PROXY header, without sending data.
-    pub const HEADER_REFUSED: TrafficFlags = TrafficFlags(64);
+    pub(crate) const HEADER_REFUSED: TrafficFlags = TrafficFlags(64);
     /// The client sent data after the endpoint's FIN.
-    pub const TOO_LATE: TrafficFlags = TrafficFlags(128);
+    pub(crate) const TOO_LATE: TrafficFlags = TrafficFlags(128);
 
     /// The flags as the handover format has them.
     pub(crate) fn bits(self) -> u8 {
@@ -98,7 +98,7 @@ impl TrafficFlags {
     }
 
     /// Records a TLS alert that followed the ServerHello.
-    pub fn note_alert(&mut self, description: u8) {
+    pub(crate) fn note_alert(&mut self, description: u8) {
         if CERTIFICATE_ALERTS.contains(&description) {
             self.set(TrafficFlags::CERTIFICATE_ALERT);
         }
@@ -115,7 +115,7 @@ fn is_hello(bytes: &[u8]) -> bool {
 
 /// A summary of a closed session, or of one that waits for its endpoint.
 #[derive(Clone, Copy, Debug)]
-pub struct Course {
+pub(crate) struct Course {
     /// Why it ends; `None` while it lives.
     pub reason: Option<CloseReason>,
     /// Observations for diagnosis.
@@ -129,7 +129,7 @@ pub struct Course {
 }
 
 /// The failure cause that a session suggests, if any.
-pub fn of_course(course: &Course) -> Option<Cause> {
+pub(crate) fn of_course(course: &Course) -> Option<Cause> {
     if let Some(cause) = course.reason.and_then(of_reason) {
         return Some(cause);
     }
@@ -143,7 +143,7 @@ pub fn of_course(course: &Course) -> Option<Cause> {
 }
 
 /// The cause of a failed connect; `None` for a temporary local shortage or a policy limit.
-pub fn of_failure(failure: ConnectFailure) -> Option<Cause> {
+pub(crate) fn of_failure(failure: ConnectFailure) -> Option<Cause> {
     match failure {
         ConnectFailure::Refused => Some(Cause::ConnectRefused),
         ConnectFailure::TimedOut => Some(Cause::ConnectTimeout),

@@ -181,7 +181,7 @@ impl Flow {
     }
 
     /// Whether no reply is expected.
-    pub fn is_one_way(&self) -> bool {
+    pub(crate) fn is_one_way(&self) -> bool {
         self.one_way
     }
 
@@ -211,7 +211,7 @@ impl Flow {
     }
 
     /// Applies a new plan's settings; returns whether the timer must be armed earlier.
-    pub fn set_settings(&mut self, terms: FlowSettings) -> bool {
+    pub(crate) fn set_settings(&mut self, terms: FlowSettings) -> bool {
         let before = std::mem::replace(&mut self.idle, Micros(0).after(terms.idle));
         self.one_way = terms.one_way;
         self.expected_replies = terms.replies;

@@ -17,7 +17,7 @@ pub const GSSENC_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x30];
 /// The response that accepts an SSLRequest.
 pub const ACCEPTED: &[u8] = b"S";
 /// The response that declines a request.
-pub const DECLINED: &[u8] = b"N";
+pub(crate) const DECLINED: &[u8] = b"N";
 
 /// Reads a client's first bytes. Its fields are part of the handover format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -68,7 +68,7 @@ impl Negotiation {
 }
 
 /// An ErrorResponse for a client that does not ask for TLS.
-pub fn tls_required() -> Vec<u8> {
+pub(crate) fn tls_required() -> Vec<u8> {
     const FIELDS: &[u8] =
         b"SFATAL\0VFATAL\0C28000\0Mthis port routes by TLS server name; connect by host name with sslmode=require\0\0";
     let length = u32::try_from(size_of::<u32>() + FIELDS.len()).unwrap_or(u32::MAX);

@@ -8,8 +8,9 @@ pub(crate) mod reset_filter;
 
 pub use self::flow_ids::FlowIds;
 pub use self::handshakes::{Abandoned, Handshakes, Progress};
-pub use self::header::{ConnectionId, Header, LongHeader, MIN_INITIAL_BYTES, PacketType};
-pub use self::initial::{CryptoStream, InitialError, crypto_frames, payload_frames};
+pub(crate) use self::header::PacketType;
+pub use self::header::{ConnectionId, Header, LongHeader, MIN_INITIAL_BYTES};
+pub use self::initial::{CryptoStream, InitialError, payload_frames};
 
 #[cfg(test)]
 mod tests;

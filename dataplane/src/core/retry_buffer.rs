@@ -19,7 +19,7 @@ const HEADER: usize = size_of::<u16>() + size_of::<u64>() + size_of::<usize>();
 
 /// The datagrams of one namespace's flows on one worker.
 #[derive(Debug, Default)]
-pub struct RetryBuffer {
+pub(crate) struct RetryBuffer {
     /// Allocated on first use.
     ring: Vec<u8>,
     /// Total bytes written or skipped.
@@ -32,7 +32,7 @@ pub struct Last(Option<NonZeroUsize>);
 
 impl RetryBuffer {
     /// Saves a datagram after the flow's entry `before`, and returns the new last entry.
-    pub fn keep(&mut self, datagram: &[u8], before: Last, now: Micros) -> Last {
+    pub(crate) fn keep(&mut self, datagram: &[u8], before: Last, now: Micros) -> Last {
         let Some(length) = u16::try_from(datagram.len()).ok().filter(|_| datagram.len() <= LONGEST) else {
             return before;
         };
@@ -58,7 +58,7 @@ impl RetryBuffer {
     }
 
     /// A flow's saved datagrams that are recent enough to retry, in arrival order.
-    pub fn of(&self, last: Last, now: Micros) -> Vec<Box<[u8]>> {
+    pub(crate) fn of(&self, last: Last, now: Micros) -> Vec<Box<[u8]>> {
         let mut found = Vec::new();
         let mut next = last;
         while let Some((datagram, sent, before)) = self.read(next)

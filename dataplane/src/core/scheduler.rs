@@ -15,12 +15,12 @@ use crate::core::selection::{self, Attempt};
 use crate::core::time::Micros;
 
 /// How long per-datagram balancing skips an endpoint that has refused a datagram.
-pub const SUSPENSION: Duration = Duration::from_secs(5);
+pub(crate) const SUSPENSION: Duration = Duration::from_secs(5);
 
 /// Turns and session counts by endpoint address, so that they outlast plans. It has the pool's endpoints, those with
 /// sessions, and at most as many again that have left.
 #[derive(Debug, Default)]
-pub struct Scheduler {
+pub(crate) struct Scheduler {
     loads: BTreeMap<SocketAddr, Load>,
 }
 
@@ -45,7 +45,7 @@ pub struct Rotation {
 
 impl Scheduler {
     /// The entry for a new session; `None` if none takes new sessions and is not skipped.
-    pub fn select(&mut self, pool: &Pool, is_skipped: impl Fn(u16) -> bool) -> Option<u16> {
+    pub(crate) fn select(&mut self, pool: &Pool, is_skipped: impl Fn(u16) -> bool) -> Option<u16> {
         if self.loads.len() > 2 * pool.entries.len() {
             self.loads
                 .retain(|endpoint, load| load.sessions > 0 || pool.entry(*endpoint).is_some());
@@ -83,25 +83,25 @@ impl Scheduler {
     }
 
     /// Counts a session at an endpoint.
-    pub fn opened(&mut self, endpoint: SocketAddr) {
+    pub(crate) fn opened(&mut self, endpoint: SocketAddr) {
         self.loads.entry(endpoint).or_default().sessions += 1;
     }
 
     /// A session that was counted has ended.
-    pub fn closed(&mut self, endpoint: SocketAddr) {
+    pub(crate) fn closed(&mut self, endpoint: SocketAddr) {
         if let Some(load) = self.loads.get_mut(&endpoint) {
             load.sessions = load.sessions.saturating_sub(1);
         }
     }
 
     /// This node's sessions at each endpoint that has any.
-    pub fn local_sessions(&self) -> BTreeMap<SocketAddr, u64> {
+    pub(crate) fn local_sessions(&self) -> BTreeMap<SocketAddr, u64> {
         let used = self.loads.iter().filter(|(_, load)| load.sessions > 0);
         used.map(|(endpoint, load)| (*endpoint, load.sessions)).collect()
     }
 
     /// Replaces the other nodes' sessions, which least connections adds to this node's.
-    pub fn set_remote_sessions(&mut self, sessions: &BTreeMap<SocketAddr, u64>) {
+    pub(crate) fn set_remote_sessions(&mut self, sessions: &BTreeMap<SocketAddr, u64>) {
         self.loads.retain(|_, load| {
             load.remote_sessions = 0;
             load.sessions > 0 || load.weight > 0

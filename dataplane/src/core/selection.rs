@@ -202,7 +202,7 @@ fn along_to(pool: &Pool, hash: u64, failed: Attempt, suits: impl Fn(u16) -> bool
 }
 
 /// Maps an attempt to a newer pool. A removed endpoint gets the index [`GONE`].
-pub fn remap_attempt(attempt: Attempt, from: &Pool, to: &Pool) -> Attempt {
+pub(crate) fn remap_attempt(attempt: Attempt, from: &Pool, to: &Pool) -> Attempt {
     let position = |entry| {
         address(from, entry)
             .and_then(|endpoint| to.entry(endpoint))

@@ -152,7 +152,7 @@ impl<T> Slab<T> {
     }
 
     /// Unmaps a few chunks that have been empty for a while. Call periodically; it is cheap if there are none.
-    pub fn tidy(&mut self, now: Micros) {
+    pub(crate) fn tidy(&mut self, now: Micros) {
         if self.empty == 0 || now < self.next_scan {
             return;
         }

@@ -17,11 +17,11 @@ pub fn begins(bytes: usize) -> bool {
 
 /// The short splices in a row that one direction has had.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ShortSplices(u8);
+pub(crate) struct ShortSplices(u8);
 
 impl ShortSplices {
     /// Records a splice; returns whether to keep splicing.
-    pub fn goes_on_after(&mut self, bytes: usize) -> bool {
+    pub(crate) fn goes_on_after(&mut self, bytes: usize) -> bool {
         let run = if bytes < SHORT_BYTES { self.0 + 1 } else { 0 };
         self.0 = run % SHORT_RUN;
         run < SHORT_RUN

@@ -51,7 +51,7 @@ impl StallWatch {
     }
 
     /// The time of the next sample.
-    pub fn next_inspection(&self) -> Micros {
+    pub(crate) fn next_inspection(&self) -> Micros {
         self.next
     }
 

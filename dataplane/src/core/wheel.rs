@@ -36,7 +36,7 @@ impl Default for Link {
 
 impl Link {
     /// Whether it is in the wheel.
-    pub fn is_armed(&self) -> bool {
+    pub(crate) fn is_armed(&self) -> bool {
         self.slot != NONE
     }
 }
@@ -108,7 +108,7 @@ impl Wheel {
     }
 
     /// Disarms `index` if it is armed.
-    pub fn disarm(&mut self, links: &mut impl Links, index: u32) {
+    pub(crate) fn disarm(&mut self, links: &mut impl Links, index: u32) {
         let Some(link) = links.link(index) else { return };
         let Link { previous, next, slot } = std::mem::take(link);
         if slot == NONE {
@@ -150,7 +150,7 @@ impl Wheel {
     }
 
     /// When [`Wheel::take`] may have something.
-    pub fn next_deadline(&self) -> Option<Micros> {
+    pub(crate) fn next_deadline(&self) -> Option<Micros> {
         let tick = if self.heads[slot_of(self.cursor)] == NONE {
             self.next_occupied()?
         } else {

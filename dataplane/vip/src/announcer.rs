@@ -20,7 +20,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use guideway_plan::floating::{AddressProblem, AddressReport, Assignment, MoveReason, Yield};
+use guideway_plan::floating::{AddressProblem, AddressReport, Assignment, Yield};
 use guideway_plan::{Incarnation, NodeId};
 use rustix::event::{EventfdFlags, eventfd};
 
@@ -235,23 +235,7 @@ impl Announcer {
         }
     }
 
-    /// Replaces the addresses that another node would serve better, each with the cause. The node hands a Layer 2 address to a standby if
-    /// there is one, and withdraws a BGP address. Does not block.
-    pub fn set_impaired(&self, addresses: BTreeMap<IpAddr, String>) {
-        let yielded = |cause| Yield {
-            reason: MoveReason::Requested,
-            is_firm: false,
-            message: Some(cause),
-        };
-        self.set_yields(
-            addresses
-                .into_iter()
-                .map(|(address, cause)| (address, yielded(cause)))
-                .collect(),
-        );
-    }
-
-    /// [`Announcer::set_impaired`], with the details of each decision.
+    /// Replaces the addresses that this node yields to a better one, with the details of each decision.
     pub fn set_yields(&self, yields: BTreeMap<IpAddr, Yield>) {
         let mut mailbox = self.shared.mailbox();
         if *mailbox.impaired != yields {

@@ -277,14 +277,7 @@ impl Segment {
         }
     }
 
-    /// The addresses whose traffic this node carries badly. It hands them to any standby, and takes them only if there is none.
-    pub fn set_impaired(&mut self, impaired: impl Fn(IpAddr) -> bool) {
-        for (ip, address) in &mut self.addresses {
-            address.set_impaired(impaired(*ip).then_some(MoveReason::Requested), false);
-        }
-    }
-
-    /// [`Segment::set_impaired`], with the reason of each move, and with the addresses that the node gives up even without a standby.
+    /// Replaces the addresses that the node yields, each with the reason of the move, and whether it does so even without a standby.
     pub fn set_yields(&mut self, yields: &BTreeMap<IpAddr, Yield>) {
         for (ip, address) in &mut self.addresses {
             let yielded = yields.get(ip);
@@ -412,7 +405,7 @@ impl Segment {
     }
 
     /// Whether the node is leaving and still has an address that a peer could take.
-    pub fn is_handing_over(&self) -> bool {
+    pub(crate) fn is_handing_over(&self) -> bool {
         self.addresses
             .values()
             .any(|address| address.is_handing_over(self.stepped))

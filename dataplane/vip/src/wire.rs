@@ -149,7 +149,7 @@ pub fn parse_arp(frame: &[u8], own: Mac) -> Option<Neighbour> {
 }
 
 /// An ICMPv6 echo request. The kernel fills in the checksums of all ICMPv6 messages.
-pub const ECHO_REQUEST: [u8; 8] = [128, 0, 0, 0, b'g', b'w', 0, 0];
+pub(crate) const ECHO_REQUEST: [u8; 8] = [128, 0, 0, 0, b'g', b'w', 0, 0];
 const ECHO_REPLY: u8 = 129;
 const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
@@ -159,7 +159,7 @@ const SOURCE_MAC: [u8; 2] = [1, 1];
 const TARGET_MAC: [u8; 2] = [2, 1];
 
 /// A neighbour solicitation, and the multicast address to send it to.
-pub fn solicitation(mac: Mac, target: Ipv6Addr) -> (Vec<u8>, Ipv6Addr) {
+pub(crate) fn solicitation(mac: Mac, target: Ipv6Addr) -> (Vec<u8>, Ipv6Addr) {
     let parts: [&[u8]; 4] = [
         &[SOLICITATION, 0, 0, 0, 0, 0, 0, 0],
         &target.octets(),

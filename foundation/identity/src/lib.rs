@@ -33,4 +33,4 @@ pub use peer::{PeerIdentity, parse_peer};
 pub use read::{CertificateError, CertificateSummary, certificates, fingerprint, summary};
 pub use sealing::{OpenError, SealError, SealingKeyId, SealingKeys, SealingKeysError};
 pub use user::{MASTERS, UserIdentity, parse_user};
-pub use validity::{AUTHORITY_LIFE, BACKDATED, Validity};
+pub use validity::{BACKDATED, Validity};

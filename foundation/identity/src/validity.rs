@@ -6,7 +6,7 @@ use rustls_pki_types::UnixTime;
 use time::OffsetDateTime;
 
 /// Lifetime of the cluster CA. It is replaced by rotation, never renewed.
-pub const AUTHORITY_LIFE: Duration = Duration::from_secs(20 * 366 * 24 * 3600);
+pub(crate) const AUTHORITY_LIFE: Duration = Duration::from_secs(20 * 366 * 24 * 3600);
 
 /// How far certificates are backdated to tolerate clock skew.
 pub const BACKDATED: Duration = Duration::from_secs(5 * 60);

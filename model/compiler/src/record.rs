@@ -63,7 +63,7 @@ impl PoolRecord {
 pub struct PoolHealth {
     /// The targets that the desired list excludes.
     pub out: BTreeSet<CheckTarget>,
-    /// Times of health-only changes within `DAMPING_MS`, oldest first; at most `State::HEALTH_TURNS`.
+    /// Times of health-only changes within `DAMPING_MS`, oldest first; at most `MAX_TURNS`.
     pub turns: Vec<UnixMillis>,
     /// When the deferred health change may be applied, if there is one.
     pub damped: Option<UnixMillis>,

@@ -76,7 +76,7 @@ impl Table {
 
     /// Like [`Table::build`], which takes milliseconds, but calls `pause` every few thousand rows so that the caller
     /// can yield the CPU.
-    pub fn build_with_pauses(
+    pub(crate) fn build_with_pauses(
         size: TableSize,
         seed: Seed,
         targets: &[Weighted],

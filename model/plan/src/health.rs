@@ -55,7 +55,7 @@ pub struct Met {
 
 impl LocalHealth {
     /// Maximum length of a reason in bytes.
-    pub const REASON_BYTES: usize = 160;
+    pub(crate) const REASON_BYTES: usize = 160;
 
     /// A status without a weight.
     pub fn new(up: bool, reason: String) -> LocalHealth {

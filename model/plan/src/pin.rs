@@ -219,20 +219,6 @@ impl Pins {
         self.endpoints.address(held.endpoint)
     }
 
-    /// All pins of a holder, in key order.
-    pub fn of_holder(&self, holder: Holder) -> impl Iterator<Item = (PinKey, SocketAddr)> + '_ {
-        let hold_maps = self.hold_maps.iter().filter(move |((_, other), _)| *other == holder);
-        hold_maps.flat_map(|((pool, _), hold_map)| {
-            hold_map.iter().filter_map(|(flow, held)| {
-                let key = PinKey {
-                    pool: *pool,
-                    flow: *flow,
-                };
-                Some((key, self.endpoints.address(held.endpoint)?))
-            })
-        })
-    }
-
     /// The number of pins.
     pub fn len(&self) -> usize {
         self.pins

@@ -267,7 +267,7 @@ impl SessionRow {
     }
 
     /// Total bytes in both directions.
-    pub fn total_bytes(&self) -> u64 {
+    pub(crate) fn total_bytes(&self) -> u64 {
         self.bytes[0].saturating_add(self.bytes[1])
     }
 

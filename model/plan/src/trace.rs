@@ -239,7 +239,7 @@ impl TraceEvent {
     }
 
     /// Whether it is data or an acknowledgement that went its usual way.
-    pub fn is_data(&self) -> bool {
+    pub(crate) fn is_data(&self) -> bool {
         const ACK: u8 = 16;
         let is_plain = |packet: Packet| match packet.kind {
             PacketKind::Segment(flags) => flags == ACK,

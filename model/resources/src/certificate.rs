@@ -27,9 +27,9 @@ pub use crate::resource::sealed::{CertificateInfo, SecretInfo};
 /// Maximum chain length; longer chains are rejected. Clients have lower limits.
 const MAX_CHAIN_LENGTH: usize = 16;
 /// Data key of the CA bundle in ConfigMaps and Secrets.
-pub const AUTHORITIES_KEY: &str = "ca.crt";
+pub(crate) const AUTHORITIES_KEY: &str = "ca.crt";
 /// Data key of the CRLs in ConfigMaps.
-pub const REVOCATIONS_KEY: &str = "ca.crl";
+pub(crate) const REVOCATIONS_KEY: &str = "ca.crl";
 /// Maximum CRLs per ConfigMap; more are rejected.
 const MAX_CRLS: usize = 64;
 

@@ -130,7 +130,7 @@ impl Kind {
     }
 
     /// The kind with this group and path name.
-    pub fn by_resource(group: &str, plural: &str) -> Option<Kind> {
+    pub(crate) fn by_resource(group: &str, plural: &str) -> Option<Kind> {
         KINDS
             .iter()
             .find(|info| info.group == group && info.plural == plural)

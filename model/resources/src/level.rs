@@ -70,7 +70,7 @@ pub const QUIC: u32 = 8;
 /// Introduced Rebalances.
 pub const REBALANCES: u32 = 8;
 /// Introduced OIDCProviders.
-pub const SINGLE_SIGN_ON: u32 = 8;
+pub(crate) const SINGLE_SIGN_ON: u32 = 8;
 /// Introduced restrictions on endpoints, forwarding modes and address sharing, the address quota, and allocation within
 /// ExposurePolicies.
 pub const TENANT_ISOLATION: u32 = 8;

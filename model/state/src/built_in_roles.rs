@@ -8,10 +8,10 @@ use guideway_resources::resource::PolicyRule;
 pub const BUILT_IN_ROLES: [&str; 5] = ["cluster-admin", "admin", "edit", "view", "operator"];
 
 /// One more built-in role, from `level::MONITORING` on. It reads `/metrics` and nothing else.
-pub const MONITORING_ROLE: &str = "system:monitoring";
+pub(crate) const MONITORING_ROLE: &str = "system:monitoring";
 
 /// One more built-in role, from level 10 on: an operator who may also change routes and Backends.
-pub const MAINTAINER_ROLE: &str = "maintainer";
+pub(crate) const MAINTAINER_ROLE: &str = "maintainer";
 
 /// The built-in roles that later levels added, with those levels. A user may have created a ClusterRole of such a name earlier, so only
 /// the uid tells whether it is built in.
@@ -43,7 +43,7 @@ const OWN_GROUP: &str = "guideway.dev";
 /// - `operator`: what `view` allows, drains, bans, rebalances, switchovers, moving floating addresses and closing sessions; no configuration.
 /// - `maintainer`: what `operator` allows, and changing existing routes and Backends, which hold the weights.
 #[expect(clippy::too_many_lines, reason = "a table of rules per role")]
-pub fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
+pub(crate) fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
     match name {
         "cluster-admin" => vec![
             rule(&["*"], &["*"], &["*"]),

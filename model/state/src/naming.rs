@@ -40,7 +40,7 @@ pub struct NameReport {
 /// The removal votes or the error from a node's last report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct DownVote {
+pub(crate) struct DownVote {
     /// The reporting node's incarnation.
     pub incarnation: Incarnation,
     /// Addresses that the node votes to remove, ascending.
@@ -54,7 +54,7 @@ pub struct DownVote {
 /// An address that a name no longer resolves to. It keeps its existing sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Departed {
+pub(crate) struct Departed {
     /// The address.
     pub address: IpAddr,
     /// When its UDP flows are moved to other endpoints.
@@ -63,5 +63,5 @@ pub struct Departed {
 
 impl NameReport {
     /// Maximum length of an error message in bytes.
-    pub const PROBLEM_BYTES: usize = 160;
+    pub(crate) const PROBLEM_BYTES: usize = 160;
 }

@@ -17,7 +17,7 @@ pub fn compile(state: &State, previous: Option<&Plan>) -> Plan {
 
 /// Compiles the plan of `state` on at most `threads` threads. Unchanged parts and tables of `previous` are reused, so
 /// the cost is proportional to the change. The result does not otherwise depend on `previous`, and never on `threads`.
-pub fn compile_on(state: &State, previous: Option<&Plan>, threads: NonZeroUsize) -> Plan {
+pub(crate) fn compile_on(state: &State, previous: Option<&Plan>, threads: NonZeroUsize) -> Plan {
     let means = Means {
         threads,
         ..Means::ALONE

@@ -21,7 +21,7 @@ pub const MASTERS: &str = "system:masters";
 /// The group of all authenticated users.
 pub const AUTHENTICATED: &str = "system:authenticated";
 /// The group of unauthenticated users.
-pub const UNAUTHENTICATED: &str = "system:unauthenticated";
+pub(crate) const UNAUTHENTICATED: &str = "system:unauthenticated";
 /// The user name of unauthenticated requests.
 pub const ANONYMOUS: &str = "system:anonymous";
 

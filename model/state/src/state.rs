@@ -125,7 +125,7 @@ impl State {
     pub const CHANGES_KEPT: usize = 16_384;
 
     /// Maximum memory of the replaced and deleted objects that are kept for watches. It allows about 1 500 updates of small objects.
-    pub const CHANGES_BYTES: usize = 16 * 1024 * 1024;
+    pub(crate) const CHANGES_BYTES: usize = 16 * 1024 * 1024;
 
     /// Maximum number of objects; a create beyond it is refused with `TooMany`.
     pub const OBJECTS_KEPT: usize = 100_000;

@@ -9,7 +9,7 @@ pub const ACCEPTED: &str = "Accepted";
 /// Whether it is in force on every live node.
 pub const PROGRAMMED: &str = "Programmed";
 /// Whether a Drain's target has no sessions left.
-pub const DRAINED: &str = "Drained";
+pub(crate) const DRAINED: &str = "Drained";
 /// Whether a Rebalance has brought every endpoint within its tolerance.
 pub const BALANCED: &str = "Balanced";
 /// Whether all its references exist and are permitted.
@@ -17,13 +17,13 @@ pub const RESOLVED_REFS: &str = "ResolvedRefs";
 /// Whether a listener clashes with another one.
 pub const CONFLICTED: &str = "Conflicted";
 /// Whether another TLS listener on the port has overlapping hostnames or certificate names; never False.
-pub const OVERLAPPING_TLS_CONFIG: &str = "OverlappingTLSConfig";
+pub(crate) const OVERLAPPING_TLS_CONFIG: &str = "OverlappingTLSConfig";
 /// Whether a Gateway admits clients whose certificate is missing or invalid although it asks for one; never False.
-pub const INSECURE_FRONTEND_VALIDATION: &str = "InsecureFrontendValidationMode";
+pub(crate) const INSECURE_FRONTEND_VALIDATION: &str = "InsecureFrontendValidationMode";
 /// Whether a part of a route is not implemented; never False.
-pub const PARTIALLY_INVALID: &str = "PartiallyInvalid";
+pub(crate) const PARTIALLY_INVALID: &str = "PartiallyInvalid";
 /// Whether the version of the Gateway API is one that is served.
-pub const SUPPORTED_VERSION: &str = "SupportedVersion";
+pub(crate) const SUPPORTED_VERSION: &str = "SupportedVersion";
 /// Whether an older route carries the traffic of a listener in place of this one; never False.
 ///
 /// The Gateway API accepts every route of a TCP or UDP listener, and every TLSRoute of a host name, and lets only the
@@ -44,16 +44,16 @@ pub const SURVIVES_NODE_LOSS: &str = "guideway.dev/SurvivesNodeLoss";
 /// Whether a Service has a selector but no EndpointSlice, and so no endpoints; never False.
 ///
 /// Guideway does not select pods. A Service's endpoints come from the EndpointSlices labelled with its name.
-pub const NO_ENDPOINT_SLICES: &str = "guideway.dev/NoEndpointSlices";
+pub(crate) const NO_ENDPOINT_SLICES: &str = "guideway.dev/NoEndpointSlices";
 
 /// Whether a Service of type LoadBalancer is served at all its addresses and ports.
 pub const LOAD_BALANCER_READY: &str = "guideway.dev/LoadBalancerReady";
 /// Condition type of a mirrored Service with `externalTrafficPolicy: Local`: its pods see their clients' addresses.
 pub const CLIENT_ADDRESS_PRESERVED: &str = "guideway.dev/ClientAddressPreserved";
 /// Whether a node announces a floating address.
-pub const ANNOUNCED: &str = "Announced";
+pub(crate) const ANNOUNCED: &str = "Announced";
 /// Whether a floating address would survive the loss of a node, and no live node has a problem with it.
-pub const FAILOVER_READY: &str = "FailoverReady";
+pub(crate) const FAILOVER_READY: &str = "FailoverReady";
 
 /// Maximum conditions per list; excess conditions of other writers are dropped.
 const CONDITIONS: usize = 8;

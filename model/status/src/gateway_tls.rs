@@ -79,14 +79,9 @@ pub fn refusal(state: &dyn StateView, owner: &Owner<'_>, listener: &Listener) ->
 /// An error message if a listener must require client certificates but does not terminate TLS.
 pub fn unenforceable(state: &dyn StateView, owner: &Owner<'_>, listener: &Listener) -> Option<String> {
     let (setting, remedy) = requirement(state, owner, listener)?;
-    let when = if state.enforces_settings() {
-        ""
-    } else {
-        " once the upgrade is finalized"
-    };
     Some(format!(
         "{setting} requires client certificates, which only a TLS listener of mode Terminate can verify, so every client is \
-         refused{when}; terminate TLS here, or {remedy}"
+         refused; terminate TLS here, or {remedy}"
     ))
 }
 

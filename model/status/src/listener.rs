@@ -65,7 +65,7 @@ pub fn terminates(listener: &Listener) -> bool {
 }
 
 /// Whether a listener serves QUIC. Older levels store the protocol like any unsupported one.
-pub fn serves_quic(state: &dyn StateView, listener: &Listener) -> bool {
+pub(crate) fn serves_quic(state: &dyn StateView, listener: &Listener) -> bool {
     listener.is_quic() && state.level() >= level::QUIC
 }
 

@@ -97,7 +97,7 @@ pub(crate) async fn start(Shared(server): Shared<Arc<Server>>, request: Request)
     let cache = server.oidc_providers.cache(&state, provider);
     let discovered = cache.refresh().await;
     let discovered = discovered.map_err(|error| bearer::unavailable(provider, &error).status)?;
-    let url = discovered.authorization_url_with(
+    let url = discovered.authorization_url(
         &provider.spec.client_id,
         &request,
         &provider.scopes(),

@@ -15,7 +15,7 @@ const MAX_PERCENT: u16 = 25_600;
 
 /// The accumulated replies of one agent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AgentState {
+pub(crate) struct AgentState {
     /// The reply that marked the endpoint down.
     down: Option<String>,
     administrative: Option<Administrative>,
@@ -31,7 +31,7 @@ enum Administrative {
 
 impl AgentState {
     /// Applies the first line of a reply. Unknown words, and the description after `#`, change nothing.
-    pub fn apply(&mut self, reply: &[u8]) {
+    pub(crate) fn apply(&mut self, reply: &[u8]) {
         let reply = String::from_utf8_lossy(reply);
         let line = reply.split(['\r', '\n']).next().unwrap_or_default();
         let words = line.split('#').next().unwrap_or_default().to_ascii_lowercase();
@@ -48,7 +48,7 @@ impl AgentState {
     }
 
     /// Combines this with the status from probes, which is `None` while it is unknown. Either can mark the endpoint down.
-    pub fn local_health(&self, probed: Option<LocalHealth>) -> Option<LocalHealth> {
+    pub(crate) fn local_health(&self, probed: Option<LocalHealth>) -> Option<LocalHealth> {
         let (in_maintenance, weight_percent) = match self.administrative {
             Some(Administrative::Drain) => (false, Some(0)),
             Some(Administrative::Ready) => (false, self.percent.or(Some(100))),

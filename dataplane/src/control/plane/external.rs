@@ -10,11 +10,9 @@ use guideway_plan::health::CheckTarget;
 use guideway_plan::node::Protocol;
 use guideway_plan::pin::{PinKey, Replacement};
 use guideway_plan::plan::{Algorithm, ClientSettings, Entry, Pool};
-use guideway_plan::session::SessionRow;
 
 use super::DataPlane;
 use crate::admission::ListenerGuard;
-use crate::core::close_reason::CloseReason;
 use crate::core::desired_pins::Move;
 use crate::core::ejection;
 use crate::state::Shared;
@@ -74,11 +72,6 @@ impl ExternalReporter {
     /// second.
     pub fn count(&self, events: &[(ExternalSession, ExternalEvent)]) {
         self.shared.accounting.report(events);
-    }
-
-    /// Sends watchers a close event if there is a `reason`, and otherwise an open event.
-    pub fn tell_watchers(&self, row: &SessionRow, reason: Option<CloseReason>) {
-        self.shared.accounting.publish(reason, || Some(row.clone()));
     }
 
     /// Moves one reference to a pin between endpoints. The node needs a pin while it has references, the proxy's included.

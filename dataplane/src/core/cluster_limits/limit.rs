@@ -105,7 +105,7 @@ impl Limit {
 
     /// Decides on a session that cannot wait. Beyond the share it is admitted if the last reports leave room, which
     /// other nodes may use at the same moment.
-    pub fn enter_at_once(&mut self, client: IpAddr, now: Micros) -> Admission {
+    pub(crate) fn enter_at_once(&mut self, client: IpAddr, now: Micros) -> Admission {
         let (used, capacity) = (self.attempt(client, now), self.capacity);
         if used < self.granted(client) {
             return self.admit(client, now);

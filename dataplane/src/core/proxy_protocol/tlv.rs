@@ -15,14 +15,14 @@ pub const UNIQUE_ID: u8 = 0x05;
 /// The client's TLS details (2.2.6).
 pub const SSL: u8 = 0x20;
 /// In [`SSL`]: the version of TLS.
-pub const SSL_VERSION: u8 = 0x21;
+pub(crate) const SSL_VERSION: u8 = 0x21;
 /// In [`SSL`]: the common name of the client's certificate.
-pub const SSL_COMMON_NAME: u8 = 0x22;
+pub(crate) const SSL_COMMON_NAME: u8 = 0x22;
 /// In [`SSL`]: the client's certificate in DER.
-pub const SSL_CLIENT_CERTIFICATE: u8 = 0x28;
+pub(crate) const SSL_CLIENT_CERTIFICATE: u8 = 0x28;
 
 /// The longest [`UNIQUE_ID`].
-pub const LONGEST_UNIQUE_ID: usize = 128;
+pub(crate) const LONGEST_UNIQUE_ID: usize = 128;
 
 /// The raw TLVs of one header, bounded by the header limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -33,7 +33,7 @@ pub struct FlowIds {
 
 impl FlowIds {
     /// The IDs of a new flow to the same endpoint.
-    pub fn for_new_path(&self) -> FlowIds {
+    pub(crate) fn for_new_path(&self) -> FlowIds {
         FlowIds {
             length: self.length,
             server_id: self.server_id,
@@ -47,18 +47,18 @@ impl FlowIds {
     }
 
     /// Those of the IDs that short headers can have, newest first. The ID of a Retry may have another length.
-    pub fn of_short_headers(&self) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn of_short_headers(&self) -> impl Iterator<Item = &[u8]> {
         let ids = self.issued.iter().map(ConnectionId::as_bytes);
         ids.filter(|id| Some(id.len()) == self.length.map(usize::from))
     }
 
     /// The endpoint's QUIC-LB server ID, as [`ConnectionId::server_id`] returns it.
-    pub fn server_id(&self) -> Option<ConnectionId> {
+    pub(crate) fn server_id(&self) -> Option<ConnectionId> {
         self.server_id
     }
 
     /// Call when the flow changes its endpoint.
-    pub fn forget_server_id(&mut self) {
+    pub(crate) fn forget_server_id(&mut self) {
         self.server_id = None;
     }
 
@@ -80,7 +80,7 @@ impl FlowIds {
     }
 
     /// Whether a client's packet has the endpoint's server ID.
-    pub fn matches_server_id(&self, header: Header<'_>) -> bool {
+    pub(crate) fn matches_server_id(&self, header: Header<'_>) -> bool {
         let is_match = |own: ConnectionId| {
             ConnectionId::server_id(header.destination(), own.as_bytes().len().saturating_sub(1)) == Some(own)
         };
@@ -88,7 +88,7 @@ impl FlowIds {
     }
 
     /// Records the destination ID of a new connection's first flight.
-    pub fn add_original(&mut self, destination: &[u8]) {
+    pub(crate) fn add_original(&mut self, destination: &[u8]) {
         add(&mut self.original, destination);
     }
 

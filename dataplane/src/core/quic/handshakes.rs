@@ -69,9 +69,9 @@ impl Handshakes {
     /// Memory for all handshakes. Beyond it, [`Handshakes::take_abandoned`] evicts the oldest.
     pub const MAX_BYTES: usize = 8 << 20;
     /// Bytes of one handshake's datagrams. Further datagrams are dropped.
-    pub const MAX_DATAGRAM_BYTES: usize = 48 << 10;
+    pub(crate) const MAX_DATAGRAM_BYTES: usize = 48 << 10;
     /// Datagrams of one handshake. Further ones are dropped.
-    pub const MAX_DATAGRAMS: usize = 32;
+    pub(crate) const MAX_DATAGRAMS: usize = 32;
     /// How long a ClientHello may take: enough for two retransmissions.
     pub const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -171,7 +171,7 @@ impl Handshakes {
     }
 
     /// When the oldest handshake times out.
-    pub fn next_deadline(&self) -> Option<Micros> {
+    pub(crate) fn next_deadline(&self) -> Option<Micros> {
         let (_, oldest) = self.by_age.first_key_value()?;
         Some(self.pending.get(oldest)?.deadline)
     }

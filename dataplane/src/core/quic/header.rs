@@ -44,7 +44,7 @@ pub struct LongHeader<'a> {
 
 /// The type of a packet with a long header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PacketType {
+pub(crate) enum PacketType {
     /// Carries the ClientHello or the ServerHello.
     Initial,
     /// Carries early data.
@@ -74,7 +74,7 @@ impl ConnectionId {
     }
 
     /// The config rotation bits and the plaintext QUIC-LB server ID of `length` bytes at the start of a connection ID.
-    pub fn server_id(connection_id: &[u8], length: usize) -> Option<ConnectionId> {
+    pub(crate) fn server_id(connection_id: &[u8], length: usize) -> Option<ConnectionId> {
         let mut id = ConnectionId::new(connection_id.get(..=length)?)?;
         id.bytes[0] &= CONFIG_BITS;
         (id.bytes[0] != CONFIG_BITS).then_some(id)
@@ -126,7 +126,7 @@ impl<'a> Header<'a> {
 
 impl LongHeader<'_> {
     /// Version 2 numbers the types differently.
-    pub fn packet_type(&self) -> PacketType {
+    pub(crate) fn packet_type(&self) -> PacketType {
         match (self.version, self.first >> 4 & 3) {
             (0, _) => PacketType::VersionNegotiation,
             (VERSION_1, 0) | (VERSION_2, 1) => PacketType::Initial,

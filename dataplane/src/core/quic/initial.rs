@@ -35,7 +35,7 @@ pub enum InitialError {
 ///
 /// # Errors
 /// The first packet cannot be decrypted, or a packet has invalid frames.
-pub fn crypto_frames(mut datagram: &[u8]) -> Result<Vec<(usize, Vec<u8>)>, InitialError> {
+pub(crate) fn crypto_frames(mut datagram: &[u8]) -> Result<Vec<(usize, Vec<u8>)>, InitialError> {
     let first = initial_header(datagram).ok_or(InitialError::Undecryptable)?;
     let keys = keys(&first).ok_or(InitialError::Undecryptable)?.remote;
     let (mut frames, mut is_first) = (Vec::new(), true);

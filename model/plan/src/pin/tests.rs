@@ -334,7 +334,7 @@ proptest! {
                 let behind: Vec<_> = pins.iter_after(Some(*key)).collect();
                 prop_assert_eq!(&behind[..], &expected[index + 1..]);
             }
-            let of_holders: usize = pins.holders().map(|holder| pins.of_holder(holder).count()).sum();
+            let of_holders: usize = pins.holders().map(|holder| pins.rows(holder, None, usize::MAX).len()).sum();
             prop_assert_eq!(of_holders, pins.holds());
             let mut differing: Vec<PinKey> = pins.differing(&before).collect();
             differing.sort();

@@ -224,31 +224,7 @@ impl Rules for Backend {
     }
 }
 
-impl BackendSpec {
-    /// Whether it has a field of `level::BALANCING`.
-    pub fn sets_standby(&self) -> bool {
-        !is_default(&self.standby) || self.endpoints.iter().any(|endpoint| endpoint.backup)
-    }
-
-    /// Whether it has a field of `level::ENDPOINT_SETTINGS`.
-    pub fn has_endpoint_settings(&self) -> bool {
-        let has_any = |endpoint: &BackendEndpoint| {
-            endpoint.max_connections.is_some()
-                || endpoint.preferred_family.is_some()
-                || endpoint
-                    .health_check
-                    .iter()
-                    .any(|check| check.passive.is_some() || check.expected_md5.is_some())
-        };
-        self.endpoints.iter().any(has_any) || self.health_check.iter().any(HealthCheck::has_endpoint_settings)
-    }
-
-    /// Whether it has a field of `level::EXTENDED_CHECKS`.
-    pub fn is_extended(&self) -> bool {
-        let is_extended = |endpoint: &BackendEndpoint| endpoint.srv.is_some() || endpoint.health_check.is_some();
-        self.endpoints.iter().any(is_extended) || self.health_check.as_ref().is_some_and(HealthCheck::is_extended)
-    }
-}
+impl BackendSpec {}
 
 impl BackendEndpoint {
     /// The key under which the nodes resolve it; `None` for an `ip`.

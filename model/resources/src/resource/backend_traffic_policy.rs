@@ -163,14 +163,6 @@ impl BackendTcpTimeout {
 }
 
 impl BackendTrafficPolicySpec {
-    /// Whether it has a field of `level::CONNECTION_SETTINGS`.
-    pub fn has_connection_settings(&self) -> bool {
-        let tcp = &self.timeout.tcp;
-        tcp.client_fin_timeout.is_some()
-            || tcp.endpoint_fin_timeout.is_some()
-            || (self.circuit_breaker.iter()).any(|breaker| breaker.queue_timeout.is_some())
-    }
-
     /// Converts to the data plane's settings.
     pub fn settings(&self) -> BackendSettings {
         let length = |span: &Option<GatewayDuration>| span.as_ref().map(GatewayDuration::length);

@@ -222,17 +222,6 @@ impl HealthCheck {
         Some(check)
     }
 
-    /// Whether it has a field of `level::EXTENDED_CHECKS`.
-    pub fn is_extended(&self) -> bool {
-        self.agent.is_some() || self.active.as_ref().is_some_and(ActiveHealthCheck::is_extended)
-    }
-
-    /// Whether it has a field of `level::ENDPOINT_SETTINGS`.
-    pub fn has_endpoint_settings(&self) -> bool {
-        self.active.iter().any(|active| active.connect_timeout.is_some())
-            || self.passive.iter().any(|passive| passive.ignore_resets)
-    }
-
     /// The passive health check settings, if any.
     pub fn passive(&self) -> Option<Passive> {
         Some(self.passive.as_ref()?.settings(self.panic_threshold))
@@ -305,16 +294,6 @@ impl ActiveHealthCheck {
             proxy,
             ..self.settings()
         }
-    }
-
-    fn is_extended(&self) -> bool {
-        matches!(
-            self.check_type,
-            ActiveHealthCheckType::GRPC | ActiveHealthCheckType::QUIC
-        ) || self.proxy_protocol.is_some()
-            || self.http.as_ref().is_some_and(HttpActiveHealthCheck::is_extended)
-            || self.tcp.as_ref().is_some_and(|tcp| !tcp.steps.is_empty())
-            || !is_default(&self.settings().options)
     }
 
     fn check(&self, path: &str, errors: &mut FieldErrors) {

@@ -58,7 +58,7 @@ pub enum NamespacePhase {
 
 impl Namespace {
     /// Label that holds the namespace's own name, so that selectors can choose it.
-    pub const NAME_LABEL: &'static str = "kubernetes.io/metadata.name";
+    pub(crate) const NAME_LABEL: &'static str = "kubernetes.io/metadata.name";
 }
 
 impl Rules for Namespace {

@@ -48,11 +48,6 @@ impl ParentReference {
     pub fn is_gateway(&self) -> bool {
         self.group == GATEWAY_GROUP && self.kind == "Gateway"
     }
-
-    /// Whether the parent is a ListenerSet.
-    pub fn is_listener_set(&self) -> bool {
-        self.group == GATEWAY_GROUP && self.kind == "ListenerSet"
-    }
 }
 
 /// The Gateway that a ListenerSet wants to attach to.

@@ -75,7 +75,7 @@ pub struct AnyRoute<'a> {
 
 impl RouteSpec {
     /// Maximum rules per route in every version except `v1alpha2`.
-    pub const RULES_MOST: usize = 1;
+    pub(crate) const RULES_MOST: usize = 1;
 
     /// The backendRefs that carry traffic: those of the first rule.
     pub fn backend_refs(&self) -> &[BackendRef] {

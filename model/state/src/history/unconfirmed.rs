@@ -70,13 +70,13 @@ impl Unconfirmed {
     /// Maximum pending revisions; a write that would add another is refused.
     pub const MAX_PENDING: usize = 64;
     /// The same for one user.
-    pub const MAX_PENDING_PER_USER: usize = 8;
+    pub(crate) const MAX_PENDING_PER_USER: usize = 8;
     /// Maximum JSON size of one user's pending revisions; a write beyond it is refused.
-    pub const MAX_BYTES_PER_USER: usize = 2 * 1024 * 1024;
+    pub(crate) const MAX_BYTES_PER_USER: usize = 2 * 1024 * 1024;
     /// Maximum removed frontends; the oldest is dropped beyond it.
     pub const MAX_REMOVED: usize = 256;
     /// How long a removed frontend is reported.
-    pub const REMOVED_FOR_MS: u64 = 15 * 60 * 1000;
+    pub(crate) const REMOVED_FOR_MS: u64 = 15 * 60 * 1000;
 
     /// The revisions with a deadline, oldest first.
     pub fn pending(&self) -> impl DoubleEndedIterator<Item = &PendingRevision> {
@@ -89,7 +89,7 @@ impl Unconfirmed {
     }
 
     /// The number of the pending revision that would roll an object back.
-    pub fn revision_of(&self, key: &ObjectKey) -> Option<u64> {
+    pub(crate) fn revision_of(&self, key: &ObjectKey) -> Option<u64> {
         let mut revisions = self.pending().map(|pending| &pending.revision);
         Some(revisions.find(|revision| revision.position_of(key).is_some())?.number)
     }

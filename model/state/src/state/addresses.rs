@@ -28,10 +28,10 @@ use super::State;
 impl State {
     /// Maximum floating addresses in a cluster; a user that needs another waits with a condition. Heartbeats carry them
     /// all.
-    pub const FLOATING_ADDRESSES_KEPT: usize = 1024;
+    pub(crate) const FLOATING_ADDRESSES_KEPT: usize = 1024;
 
     /// Maximum number of IPAddressPools; more are refused.
-    pub const ADDRESS_POOLS_KEPT: usize = 64;
+    pub(crate) const ADDRESS_POOLS_KEPT: usize = 64;
 
     /// Every IPAddressPool, by name.
     pub fn address_pools(&self) -> impl Iterator<Item = &Arc<IpAddressPool>> {

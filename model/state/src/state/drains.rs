@@ -29,7 +29,7 @@ use crate::outcome::Refusal;
 
 impl State {
     /// Maximum endpoints that stay drained after their removal from a Drain's Backend. The most recent are kept.
-    pub const DEPARTED_OF_DRAIN: usize = 256;
+    pub(crate) const DEPARTED_OF_DRAIN: usize = 256;
 
     /// Every Drain, by name.
     pub fn drains(&self) -> impl Iterator<Item = &Arc<Drain>> {

@@ -149,7 +149,7 @@ impl State {
     pub const EVENTS_KEPT: usize = 1024;
 
     /// How many routes an event names; the others are left out.
-    pub const EVENT_ROUTES: usize = 16;
+    pub(crate) const EVENT_ROUTES: usize = 16;
 
     /// Events that are kept, oldest first.
     pub fn events(&self) -> impl DoubleEndedIterator<Item = &Event> {

@@ -26,7 +26,7 @@ use crate::outcome::Refusal;
 impl State {
     /// Maximum listener-route pairs with findings per node. The namespaces get equal shares, and the node reports the
     /// others when there is room.
-    pub const FINDINGS_KEPT: usize = 1024;
+    pub(crate) const FINDINGS_KEPT: usize = 1024;
 
     /// Maximum listener-route pairs per report; a larger report is refused.
     pub const FINDINGS_AT_ONCE: usize = 128;

@@ -50,10 +50,10 @@ impl JoinTokenRecord {
 
 impl State {
     /// Maximum number of unexpired tokens; more are refused with `TooMany`.
-    pub const JOIN_TOKENS_KEPT: usize = 64;
+    pub(crate) const JOIN_TOKENS_KEPT: usize = 64;
 
     /// Maximum keys per member: the current one and, during a rotation, the new one.
-    pub const KEYS_PER_NODE: usize = 2;
+    pub(crate) const KEYS_PER_NODE: usize = 2;
 
     /// Tokens with which nodes can join or have joined, by id.
     pub fn join_tokens(&self) -> impl Iterator<Item = (&str, &JoinTokenRecord)> {

@@ -20,7 +20,7 @@ use super::State;
 impl State {
     /// The Secrets and ConfigMaps whose last good version is in use, once each and in key order. The message has the
     /// cause and the remedy, and does not name the object.
-    pub fn ignored_updates(&self) -> Vec<(ObjectKey, String)> {
+    pub(crate) fn ignored_updates(&self) -> Vec<(ObjectKey, String)> {
         let mut updates: Vec<(ObjectKey, String)> = Vec::new();
         for input in self.last_good.keys().filter(|input| inputs::is_used(self, input)) {
             let Some(message) = up_to_date::ignored_update(self, input) else {

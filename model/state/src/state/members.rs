@@ -15,7 +15,7 @@ use crate::outcome::Refusal;
 
 impl State {
     /// Maximum addresses per DNS name; the lowest are kept.
-    pub const ADDRESSES_PER_NAME: usize = 64;
+    pub(crate) const ADDRESSES_PER_NAME: usize = 64;
 
     /// The differences between `actual` and a node's replicated bind results, limited to sockets that a listener
     /// claims.

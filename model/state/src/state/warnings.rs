@@ -5,7 +5,7 @@ use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{
     AnyPolicy, AnyRoute, BackendEndpoint, BackendTrafficPolicy, ClientTrafficPolicy, Failback, Gateway, IpProtocol,
-    Listener, OidcProvider, SessionAffinity,
+    Listener, OidcProvider,
 };
 use guideway_resources::resource::{Ban, IpAddressPool, Secret};
 use guideway_status::index::{backend_key, parent_key, parent_of_set, target_key};
@@ -15,8 +15,6 @@ use guideway_status::view::StateView;
 use guideway_status::{class, gateway_tls};
 
 use super::{BUILT_IN_CLASS, State};
-
-const NOT_FINALIZED: &str = "is not enforced until the upgrade is finalized; run `guideway cluster finalize`";
 
 /// The state, plus the other objects in the same write.
 struct Context<'a> {
@@ -79,7 +77,6 @@ impl State {
             context.policy(&policy, &mut warnings);
         }
         warnings.extend(self.refusing_listeners(object, together));
-        warnings.extend(self.awaiting_finalize(object));
         warnings
     }
 
@@ -109,20 +106,6 @@ impl State {
             }));
         }
         warnings
-    }
-
-    fn awaiting_finalize(&self, object: &Object) -> Option<String> {
-        let setting = match object {
-            _ if self.enforces_settings() => return None,
-            Object::Gateway(gateway) if gateway.spec.tls.is_some() => "spec.tls",
-            Object::Service(service) if service.spec.session_affinity == SessionAffinity::ClientIP => {
-                "spec.sessionAffinity"
-            }
-            Object::Service(service) if service.spec.publish_not_ready_addresses => "spec.publishNotReadyAddresses",
-            Object::BackendTlsPolicy(_) => "behind a TCPRoute or for a Backend, this policy",
-            _ => return None,
-        };
-        Some(format!("{setting} {NOT_FINALIZED}"))
     }
 }
 

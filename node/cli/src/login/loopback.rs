@@ -49,7 +49,7 @@ pub(super) async fn sign_in(
     let mut server = JoinSet::new();
     server.spawn(async move { axum::serve(listener, router).await });
     let client_id = settings.client_id();
-    let url = provider.authorization_url_with(client_id, &request, scopes, &settings.authorization_parameters);
+    let url = provider.authorization_url(client_id, &request, scopes, &settings.authorization_parameters);
     instruct(&format!("Sign in at {url}"));
     if !args.no_browser {
         open_browser(&url);

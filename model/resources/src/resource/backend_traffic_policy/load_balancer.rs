@@ -58,17 +58,6 @@ impl BackendTrafficPolicySpec {
         self.affinity.client_ip.as_ref()?.group.as_deref()
     }
 
-    /// Whether it has a field of `level::BALANCING`.
-    pub fn sets_balancing(&self) -> bool {
-        !is_default(&self.load_balancer) || !is_default(&self.udp.balancing) || self.affinity_group().is_some()
-    }
-
-    /// Whether it has a field of `level::CLUSTER_LIMITS`.
-    pub fn has_cluster_scope(&self) -> bool {
-        let of_breaker = self.circuit_breaker.as_ref().map(|breaker| breaker.scope);
-        self.load_balancer.scope == LimitScope::Cluster || of_breaker == Some(LimitScope::Cluster)
-    }
-
     pub(super) fn check_balancing(&self, errors: &mut FieldErrors) {
         if self.load_balancer.scope == LimitScope::Cluster && self.algorithm() != Algorithm::LeastConnections {
             errors.forbidden(

@@ -160,11 +160,6 @@ impl ConnectionRate {
 }
 
 impl ClientConnection {
-    /// Whether it has a field of `level::CLUSTER_LIMITS`.
-    pub fn has_cluster_scope(&self) -> bool {
-        [self.connection_limit.scope, self.rate_limit.scope].contains(&LimitScope::Cluster)
-    }
-
     pub(super) fn cluster_guard(&self) -> ClusterGuard {
         let limit = Some(&self.connection_limit).filter(|limit| limit.scope == LimitScope::Cluster);
         let rate = Some(&self.rate_limit).filter(|rate| rate.scope == LimitScope::Cluster);

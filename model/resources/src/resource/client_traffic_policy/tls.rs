@@ -84,7 +84,7 @@ impl ClientTls {
         CIPHERS[version as usize].iter().map(|(name, _)| *name)
     }
 
-    /// Whether it has a field of `level::CONNECTION_SETTINGS`.
+    /// Whether it limits the versions, ciphers or curves.
     pub fn sets_parameters(&self) -> bool {
         self.min_version.or(self.max_version).is_some() || !self.ciphers.is_empty() || !self.ecdh_curves.is_empty()
     }

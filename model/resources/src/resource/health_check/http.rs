@@ -89,12 +89,6 @@ pub struct HttpStatusRange {
 }
 
 impl HttpActiveHealthCheck {
-    pub(super) fn is_extended(&self) -> bool {
-        self.body.is_some()
-            || self.expected_md5.is_some()
-            || !(self.expected_status_ranges.is_empty() && self.expect.is_empty() && self.headers.is_empty())
-    }
-
     pub(super) fn probe(&self) -> HttpProbe {
         let ranges = self
             .expected_status_ranges

@@ -34,10 +34,6 @@ impl State {
         let class = Service::LOAD_BALANCER_CLASS;
         let obstacle = if spec.service_type != ServiceType::LoadBalancer || is_foreign {
             return None;
-        } else if self.level < level::FLOATING_ADDRESSES {
-            format!(
-                "the upgrade is not finalized; run `guideway cluster finalize`, and set spec.loadBalancerClass to {class}"
-            )
         } else if self.get(&key).is_some() && !self.exposes(service) {
             format!("the Service is older than the upgrade; set spec.loadBalancerClass to {class} to expose it")
         } else if !has_pool && spec.load_balancer_ip.is_empty() && spec.external_ips.is_empty() {

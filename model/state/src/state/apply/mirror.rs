@@ -20,7 +20,7 @@ use crate::state::reconcile::Events;
 
 impl State {
     /// Maximum number of KubernetesSources; more are refused.
-    pub const KUBERNETES_SOURCES_KEPT: usize = 16;
+    pub(crate) const KUBERNETES_SOURCES_KEPT: usize = 16;
 
     pub(super) fn mirror(&mut self, batch: &mut Batch, mirror: Mirror) -> Result<Effect, Refusal> {
         let key = Name::new("", &mirror.source).key(Kind::KubernetesSource);

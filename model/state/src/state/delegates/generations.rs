@@ -29,11 +29,6 @@ impl State {
             .flat_map(|prepared| &prepared.pools)
     }
 
-    /// When preparation of the pending generation began.
-    pub fn preparing_since(&self) -> Option<UnixMillis> {
-        self.generations.prepared().map(|prepared| prepared.since)
-    }
-
     /// Live nodes that have not prepared yet: those the prepared generation waits for.
     pub fn preparing_nodes(&self) -> Vec<NodeId> {
         self.generations.preparing_nodes(&self.nodes)

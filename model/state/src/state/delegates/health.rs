@@ -16,7 +16,7 @@ use crate::state::{State, Verdict};
 
 impl State {
     /// Maximum changes per health report; a larger report is refused.
-    pub const HEALTH_CHANGES: usize = Health::MAX_CHANGES;
+    pub(crate) const HEALTH_CHANGES: usize = Health::MAX_CHANGES;
 
     /// All distinct health-check targets.
     pub fn check_targets(&self) -> impl Iterator<Item = &CheckTarget> {

@@ -18,7 +18,7 @@ use crate::state::reconcile::Events;
 
 impl State {
     /// Maximum names per report; a larger report is refused.
-    pub const NAMES_AT_ONCE: usize = 128;
+    pub(crate) const NAMES_AT_ONCE: usize = 128;
 
     /// Whether both states have the same DNS names, addresses and removal votes. O(1), with possible false negatives.
     pub fn has_names_of(&self, other: &State) -> bool {

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use guideway_compiler::desired::{DesiredPool, desired_pool};
-use guideway_compiler::record::{PoolHealth, PoolRecord, names};
+use guideway_compiler::record::{PoolRecord, names};
 use guideway_resources::level;
 use guideway_resources::object::ObjectKey;
 use guideway_status::backend_tls::originates_tls;
@@ -16,11 +16,6 @@ use crate::state::State;
 use crate::state::pools::{Context, Pools};
 
 impl State {
-    /// Maximum health-only table changes per pool and minute. Further changes are deferred: DOWN endpoints are masked,
-    /// and recovered ones wait. A change is not deferred if all healthy endpoints of a backendRef would wait; the
-    /// per-endpoint hold-down bounds those changes.
-    pub const HEALTH_TURNS: usize = PoolHealth::MAX_TURNS;
-
     /// Whether an endpoint gets new sessions in a route's desired state. The active table may lag.
     pub fn takes_sessions(&self, route: &ObjectKey, endpoint: SocketAddr) -> bool {
         self.pool(route).is_some_and(|record| {

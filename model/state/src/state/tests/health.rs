@@ -12,7 +12,7 @@ use crate::command::Command;
 use crate::fixture::{World, backend, gateway, key, route, tcp};
 use crate::outcome::{Outcome, Refusal};
 use crate::plan::tests::compile_small;
-use crate::state::{Happening, State};
+use crate::state::Happening;
 
 /// Route `r` has `count` health-checked endpoints; nodes 1, 2 and 3 are live.
 fn world(count: u8, check: Value) -> World {
@@ -193,7 +193,7 @@ fn hold_down_grows_with_each_flap() {
 fn rate_limit_masks_failures_and_defers_recoveries() {
     let mut world = world(20, json!({"active": {}}));
     let before = world.state.active_generation();
-    let turns = u8::try_from(State::HEALTH_TURNS).expect("count in range");
+    let turns = u8::try_from(guideway_compiler::record::PoolHealth::MAX_TURNS).expect("count in range");
     for last in 1..=turns {
         all_vote(&mut world, last, false);
     }
@@ -267,7 +267,11 @@ fn primary_failover_bypasses_rate_limit() {
         world.state.time().0 - first.0 < 60_000,
         "all changes are within the window"
     );
-    assert_eq!(health.turns.len(), State::HEALTH_TURNS, "the history is bounded");
+    assert_eq!(
+        health.turns.len(),
+        guideway_compiler::record::PoolHealth::MAX_TURNS,
+        "the history is bounded"
+    );
 }
 
 /// Exhausts the rate limit by flapping a spare endpoint.
@@ -275,7 +279,7 @@ fn exhaust_rate_limit(world: &mut World, last: u8) {
     let route = key(Kind::TcpRoute, "default", "r");
     let turns = |world: &World| world.state.pool(&route).expect("a pool").health.turns.len();
     let mut up = true;
-    while turns(world) < State::HEALTH_TURNS {
+    while turns(world) < guideway_compiler::record::PoolHealth::MAX_TURNS {
         up = !up;
         all_vote(world, last, up);
         if let Some(rises) = world

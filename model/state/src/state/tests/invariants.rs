@@ -119,7 +119,7 @@ fn check_health_of(state: &State, route: &ObjectKey, desired: &DesiredPool) {
     let lost = desired.lost(&excluded, |watched| state.is_down(watched));
     assert_eq!(health.down, state.health.down_of(route, desired, &lost));
     assert_eq!(health.closing, desired.closing(&lost));
-    assert!(health.turns.len() <= State::HEALTH_TURNS && health.turns.is_sorted());
+    assert!(health.turns.len() <= guideway_compiler::record::PoolHealth::MAX_TURNS && health.turns.is_sorted());
     let masked = endpoints(&now).filter(|address| !names(&due, *address));
     assert_eq!(health.masked.to_vec(), masked.collect::<Vec<_>>());
     let serves = |address| names(&due, address) && health.down.binary_search(&address).is_err();

@@ -47,11 +47,6 @@ impl State {
                 "spec.singleWriter: a Backend in another namespace also has the server {server}, and may choose another writer; use one \
                  Backend for both, with a ReferenceGrant"
             )
-        } else if self.level < level::WRITER_GROUPS {
-            format!(
-                "spec.singleWriter: {other} also has the server {server}, and may choose another writer until you run `guideway \
-                 cluster finalize`"
-            )
         } else {
             format!(
                 "spec.singleWriter: {other} also has the server {server}, so both have one writer, which the older Backend chooses"
