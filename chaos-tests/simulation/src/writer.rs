@@ -38,7 +38,7 @@ const RECOVERY_MS: u64 = 20_000;
 pub struct Settings {
     /// How far a clock's rate is from the true one, in thousandths.
     pub drift: u64,
-    /// The cluster level. At level 9 the state machine is that of version 0.4.0.
+    /// The cluster level. Level 9 lacks the rules for shared servers, and so serves as a negative control.
     pub level: u32,
     /// The mechanism that the nodes lack, if any.
     pub without: Option<Mechanism>,

@@ -1,7 +1,6 @@
 //! A service as users think of it, and the objects that it stands for: a Backend, a Gateway, routes, a policy and a certificate.
 //!
-//! It is pure. The API serves it as the kind ExposedService. The command line calls it only for a dry run without a cluster, and for
-//! nodes of releases that lack that kind.
+//! It is pure. The API serves it as the kind ExposedService. The command line calls it only for a dry run without a cluster.
 #![forbid(unsafe_code)]
 
 mod check;
