@@ -60,6 +60,8 @@ pub(super) async fn start(
         None => {
             migration::wait(&consensus).await;
             catch_up(config, &consensus, readiness, workers).await;
+            // A node without a snapshot knows the level only after it has replayed its log.
+            migration::wait(&consensus).await;
         }
     }
     Ok(Member {
