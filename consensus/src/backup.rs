@@ -317,9 +317,9 @@ mod tests {
     fn foreign_and_newer_files_are_rejected() {
         assert!(matches!(read(b""), Err(BackupError::Foreign { .. })));
         assert!(matches!(read(b"apiVersion: v1\n"), Err(BackupError::Foreign { .. })));
-        let error = read(b"guideway-backup 6\nwhatever").expect_err("newer").to_string();
+        let error = read(b"guideway-backup 7\nwhatever").expect_err("newer").to_string();
         assert!(
-            error.contains("version 6, this binary reads up to version 5"),
+            error.contains("version 7, this binary reads up to version 6"),
             "{error}"
         );
     }

@@ -323,20 +323,20 @@ fn corrupt_snapshot_is_rejected() {
     let text = String::from_utf8(whole[0].clone()).expect("JSON");
     for (from, to, expected) in [
         (
-            "\"version\":7",
-            "\"version\":8,\"more\":true",
-            "version 8, this binary reads up to version 7",
+            "\"version\":8",
+            "\"version\":9,\"more\":true",
+            "version 9, this binary reads up to version 8",
         ),
-        ("\"version\":7", "\"version\":2", "version 2, which no release wrote"),
+        ("\"version\":8", "\"version\":2", "version 2, which no release wrote"),
         (
-            "\"level\":10",
             "\"level\":11",
-            "level 11, this binary supports levels 6 to 10",
+            "\"level\":12",
+            "level 12, this binary supports levels 6 to 11",
         ),
         (
-            "\"level\":10",
+            "\"level\":11",
             "\"level\":5",
-            "level 5, this binary supports levels 6 to 10",
+            "level 5, this binary supports levels 6 to 11",
         ),
     ] {
         let mut records = whole.clone();
