@@ -28,6 +28,7 @@ mod lists;
 mod manifests;
 mod nodes;
 mod openapi;
+mod operators;
 mod patches;
 mod pins;
 mod pools;
