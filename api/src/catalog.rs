@@ -1,5 +1,6 @@
 //! The catalog of served resources, stored and computed.
 
+pub(crate) mod parameters;
 pub(crate) mod selector;
 
 use guideway_resources::Kind;
@@ -73,6 +74,8 @@ pub(crate) enum Computed {
     ChangeSet,
     /// A service's objects as one.
     ExposedService,
+    /// The settings in force for an object, with their sources.
+    EffectivePolicy,
     /// One entry of the list of problems.
     Problem,
     /// The configuration history.
@@ -173,7 +176,7 @@ const TRAFFIC_STATS: Resource = computed(
     &[],
 );
 
-const COMPUTED: [Resource; 28] = [
+const COMPUTED: [Resource; 29] = [
     Resource {
         group: "apiextensions.k8s.io",
         version: "v1",
@@ -237,6 +240,13 @@ const COMPUTED: [Resource; 28] = [
         "exposedservices",
         "exposedservice",
         &["exposed"],
+    ),
+    computed(
+        Computed::EffectivePolicy,
+        "EffectivePolicy",
+        "effectivepolicies",
+        "effectivepolicy",
+        &[],
     ),
     computed(Computed::Problem, "Problem", "problems", "problem", &[]),
     computed(Computed::Switchover, "Switchover", "switchovers", "switchover", &[]),
@@ -384,6 +394,7 @@ impl Resource {
             Source::Computed(Computed::TrafficStats | Computed::ClosedSession) => READ_VERBS,
             Source::Computed(Computed::AuditRecord | Computed::Problem) => LIST_VERBS,
             Source::Computed(Computed::ExposedService) => SERVICE_VERBS,
+            Source::Computed(Computed::EffectivePolicy) => &[Verb::Get],
             Source::Computed(Computed::Revision) => READ_VERBS,
             Source::Computed(Computed::Rollback | Computed::Confirmation | Computed::RolloutReview) => REVIEW_VERBS,
             Source::Computed(Computed::Session) => SESSION_VERBS,
@@ -397,7 +408,7 @@ impl Resource {
     /// The resource whose permissions a request needs. A kind that only presents others has none of its own, so that existing roles cover it.
     pub(crate) fn authorized_as(&self) -> Resource {
         match self.source {
-            Source::Computed(Computed::ExposedService) => Resource::stored(Kind::Gateway),
+            Source::Computed(Computed::ExposedService | Computed::EffectivePolicy) => Resource::stored(Kind::Gateway),
             Source::Computed(Computed::Problem) => TRAFFIC_STATS,
             Source::Computed(_) | Source::Stored(_) => *self,
         }

@@ -18,3 +18,4 @@ pub(crate) mod query;
 pub(crate) mod response;
 pub(crate) mod shutdown;
 pub(crate) mod status;
+pub(crate) mod write_parameters;

@@ -9,6 +9,7 @@ pub(crate) mod computed;
 mod confirmations;
 mod create_only;
 mod custom_resources;
+mod effective_policies;
 mod endpoint_health;
 mod events;
 mod exposed_services;

@@ -54,6 +54,8 @@ pub(crate) struct Control {
     has_had_ranges: bool,
     /// The listeners of the latest plan that get no socket, and count as bound.
     socketless: BTreeSet<SocketKey>,
+    /// The groups that the workers close for the awaited plan, and that are then opened again.
+    reopened: BTreeSet<SocketKey>,
     /// The result per socket group. Published results have one entry per port range.
     results: BTreeMap<SocketKey, BindResult>,
     /// The plan that was sent to the workers and is not yet applied by all.
@@ -105,6 +107,7 @@ impl Control {
                 port_ranges: PlanFilter::new(|listener| listener.port_range().is_some()),
             },
             socketless: BTreeSet::new(),
+            reopened: BTreeSet::new(),
             results: BTreeMap::new(),
             awaited: None,
             next: None,
@@ -182,6 +185,7 @@ impl Control {
         self.socketless = self.observer.listeners_without_socket();
         let mut change = PlanChange::between(self.current.as_deref(), Arc::clone(&plan));
         change.socketless.clone_from(&self.socketless);
+        self.reopened.clone_from(&change.reopened);
         let change = Arc::new(change);
         self.shared.broadcast(|| WorkerCommand::Plan(Arc::clone(&change)));
         self.plans_sent += 1;
@@ -215,6 +219,9 @@ impl Control {
     fn activate_plan(&mut self) {
         let Some(plan) = self.awaited.take() else { return };
         let before = self.current.replace(Arc::clone(&plan));
+        for key in std::mem::take(&mut self.reopened) {
+            self.groups.remove(&key);
+        }
         if self
             .groups
             .keys()
@@ -282,9 +289,17 @@ impl Control {
             let index = plan.listeners.binary_search_by_key(&key, |listener| listener.socket);
             Some(&plan.listeners[index.ok()?])
         });
+        let addresses = group::addresses(key, &self.shared.config, newest);
         let refusal = || self.observer.bind_refusal(listener?);
         let bind = || {
-            group::open(key, &self.shared.config, tuning, &self.held_on_port(key), ports).map_err(|failure| {
+            group::open(
+                (key, &addresses),
+                &self.shared.config,
+                tuning,
+                &self.held_on_port(key),
+                ports,
+            )
+            .map_err(|failure| {
                 listener.inspect(|listener| self.observer.bind_failed(listener, &failure));
                 refusal().unwrap_or(failure)
             })

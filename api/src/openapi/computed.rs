@@ -74,6 +74,7 @@ fn body(source: Computed) -> Value {
         Computed::Pool => derived::<pool::PoolBody>(),
         Computed::TrafficStats => derived::<types::traffic_stats::StatsBody>(),
         Computed::Certificate => derived::<types::certificate::CertificateBody>(),
+        Computed::EffectivePolicy => derived::<types::effective_policy::EffectivePolicyBody>(),
         Computed::ClosedSession => derived::<types::closed_session::ClosedBody>(),
         Computed::EndpointHealth => derived::<endpoint_health::HealthBody>(),
         Computed::CustomResourceDefinition => derived::<custom_resource::DefinitionBody>(),

@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
+use crate::catalog::parameters::{self, Parameter};
 use crate::catalog::{Computed, Resource, STATUS_VERBS, Source, Verb};
 use crate::openapi::schemas::component_name;
 use crate::rest::patch;
@@ -86,7 +87,7 @@ impl Operations<'_> {
         let code = if verb == Verb::Create { "201" } else { "200" };
         let mut operation = json!({
             "tags": [self.resource.plural],
-            "parameters": self.parameters(verb),
+            "parameters": Vec::from_iter(parameters::of(self.resource, verb).map(described)),
             "responses": {
                 code: { "description": "Done", "content": { "application/json": { "schema": response } } },
             },
@@ -101,20 +102,6 @@ impl Operations<'_> {
             operation["requestBody"] = json!({ "required": verb != Verb::Delete, "content": content });
         }
         operation
-    }
-
-    fn parameters(&self, verb: Verb) -> Vec<Value> {
-        let selects = matches!(verb, Verb::List | Verb::DeleteCollection);
-        let own: &[&[Parameter]] = match self.resource.source {
-            Source::Computed(Computed::Session) if selects => &[SESSION, SESSION_ORDER],
-            Source::Computed(Computed::Revision) if verb == Verb::Get => &[REVISION],
-            Source::Computed(Computed::SessionGroup) if selects => &[SESSION, SESSION_GROUPS],
-            Source::Computed(Computed::TrafficStats) => &[TRAFFIC_STATS],
-            Source::Computed(Computed::ExposedService) if verb.writes() => &[CONFIRM_WITHIN],
-            Source::Computed(_) | Source::Stored(_) => &[],
-        };
-        let own = own.iter().copied().flatten().map(described);
-        parameters(verb).into_iter().chain(own).collect()
     }
 
     fn request_content(&self, verb: Verb, object: &Value) -> Option<Map<String, Value>> {
@@ -155,145 +142,6 @@ fn action(verb: Verb) -> &'static str {
     }
 }
 
-/// Name, type and description of a parameter of the query.
-type Parameter = (&'static str, &'static str, &'static str);
-
-const STRING: &str = "string";
-const INTEGER: &str = "integer";
-const BOOLEAN: &str = "boolean";
-
-/// Session filters other than field selectors.
-const SESSION: &[Parameter] = &[
-    ("clientCIDR", STRING, "Only sessions whose client is in this CIDR."),
-    ("minAge", STRING, "Only sessions older than this duration, such as 5m."),
-    ("maxAge", STRING, "Only sessions younger than this duration."),
-    ("minIdle", STRING, "Only sessions idle for longer than this duration."),
-    ("maxIdle", STRING, "Only sessions idle for less than this duration."),
-    (
-        "minBytes",
-        STRING,
-        "Only sessions that transferred more bytes than this in both directions together, such as 4Mi.",
-    ),
-];
-
-const REVISION: &[Parameter] = &[(
-    "since",
-    INTEGER,
-    "Return all changes after this revision. Defaults to the previous revision.",
-)];
-
-const CONFIRM_WITHIN: &[Parameter] = &[(
-    "confirmWithin",
-    STRING,
-    "The cluster rolls the change back unless a Confirmation follows within this duration.",
-)];
-
-const SESSION_ORDER: &[Parameter] = &[(
-    "sortBy",
-    STRING,
-    "Sort key: name, age, idle, bytes, rate, client or endpoint. Prefix it with - for descending order.",
-)];
-
-const SESSION_GROUPS: &[Parameter] = &[(
-    "groupBy",
-    STRING,
-    "Comma-separated list of client, endpoint, listener, node, protocol and route. Defaults to route,endpoint.",
-)];
-
-const TRAFFIC_STATS: &[Parameter] = &[
-    (
-        "history",
-        STRING,
-        "Include the history of this duration, such as 5m. At most 24h.",
-    ),
-    ("node", STRING, "Only the traffic of the node with this name."),
-];
-
 fn described((name, kind, text): &Parameter) -> Value {
     json!({ "name": name, "in": "query", "description": text, "schema": { "type": kind, "uniqueItems": true } })
-}
-
-#[expect(clippy::too_many_lines, reason = "tables of query parameters")]
-fn parameters(verb: Verb) -> Vec<Value> {
-    const WRITE: &[Parameter] = &[
-        (
-            "dryRun",
-            STRING,
-            "All: evaluate the write against the current state without persisting it.",
-        ),
-        (
-            "fieldManager",
-            STRING,
-            "Name of the field manager in metadata.managedFields. Required for server-side apply; otherwise defaults \
-             to the program in User-Agent.",
-        ),
-        (
-            "fieldValidation",
-            STRING,
-            "Handling of unknown and duplicate fields: Strict rejects the request, Warn (default) returns warnings, \
-             Ignore drops them.",
-        ),
-    ];
-    const FORCE: &[Parameter] = &[(
-        "force",
-        BOOLEAN,
-        "Force a server-side apply to take ownership of conflicting fields.",
-    )];
-    const SELECT: &[Parameter] = &[
-        ("labelSelector", STRING, "Only objects with these labels."),
-        (
-            "fieldSelector",
-            STRING,
-            "Only objects with these fields: metadata.name, metadata.namespace, and those that docs/reference/api.md names.",
-        ),
-    ];
-    const LIST: &[Parameter] = &[
-        ("limit", INTEGER, "Maximum number of objects in the response."),
-        ("continue", STRING, "The continue token from the previous response."),
-        (
-            "resourceVersion",
-            STRING,
-            "Unset: linearizable read. 0: this node's local state. Otherwise: at least this version.",
-        ),
-        ("resourceVersionMatch", STRING, "NotOlderThan or Exact."),
-        ("watch", BOOLEAN, "Watch for changes instead of listing."),
-        ("allowWatchBookmarks", BOOLEAN, "Send bookmarks on a watch."),
-        (
-            "sendInitialEvents",
-            BOOLEAN,
-            "Start the watch with an ADDED event for every existing object.",
-        ),
-        ("timeoutSeconds", INTEGER, "Timeout of the watch, in seconds."),
-    ];
-    const READ: &[Parameter] = &[(
-        "resourceVersion",
-        STRING,
-        "Unset: linearizable read. 0: this node's local state. Otherwise: at least this version.",
-    )];
-    const DELETE: &[Parameter] = &[
-        (
-            "dryRun",
-            STRING,
-            "All: evaluate the delete against the current state without persisting it.",
-        ),
-        (
-            "propagationPolicy",
-            STRING,
-            "Accepted and ignored; no object has dependents.",
-        ),
-        (
-            "gracePeriodSeconds",
-            INTEGER,
-            "Accepted and ignored; deletes are immediate.",
-        ),
-    ];
-    let tables: &[&[Parameter]] = match verb {
-        Verb::Get => &[READ],
-        Verb::List | Verb::Watch => &[SELECT, LIST],
-        Verb::Create | Verb::Update => &[WRITE],
-        Verb::Patch => &[WRITE, FORCE],
-        Verb::Delete => &[DELETE],
-        Verb::DeleteCollection => &[SELECT, DELETE],
-    };
-    tables.iter().flat_map(|table| table.iter()).map(described).collect()
 }

@@ -1,9 +1,10 @@
 //! `ChangeSet` of `guideway.dev/v1alpha1`: applies several objects atomically. Create-only and not stored.
 
 pub(super) mod commit;
+mod leftovers;
 mod status;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use axum::body::Body;
@@ -11,7 +12,7 @@ use axum::http::Response;
 use guideway_resources::validation::{Cause, CauseReason};
 use guideway_resources::{Kind, Object, ObjectKey, duration};
 use guideway_state::command::Part;
-use guideway_state::{Command, State};
+use guideway_state::{Command, Proposal, State};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -49,6 +50,8 @@ struct Item {
     kind: Kind,
     /// `None` for a deletion.
     manifest: Option<Value>,
+    /// Whether the item before it deletes the same object.
+    is_recreated: bool,
 }
 
 /// The planned write for one item.
@@ -192,6 +195,7 @@ fn read(set: &Target, spec: ChangeSetSpec) -> Result<(Vec<Item>, Option<u64>), C
         ));
     }
     check_unique(&items)?;
+    let items = with_recreations(items);
     let within = spec.confirm_within.as_str().and_then(duration::parse);
     let within_ms = within.and_then(|within| u64::try_from(within.as_millis()).ok());
     match within_ms.filter(|ms| CONFIRM_WITHIN_MS.contains(ms)) {
@@ -208,8 +212,10 @@ fn read(set: &Target, spec: ChangeSetSpec) -> Result<(Vec<Item>, Option<u64>), C
 
 /// Rejects duplicate objects, whose meaning would be ambiguous.
 fn check_unique(items: &[Item]) -> Result<(), Cause> {
-    let mut seen: BTreeSet<ObjectKey> = BTreeSet::new();
-    let duplicate = items.iter().find(|item| !seen.insert(item.target.key(item.kind)));
+    let mut seen = BTreeSet::new();
+    let duplicate = items
+        .iter()
+        .find(|item| !seen.insert((item.key(), item.manifest.is_some())));
     duplicate.map_or(Ok(()), |item| {
         Err(Cause {
             field: item.path.clone(),
@@ -223,7 +229,27 @@ fn check_unique(items: &[Item]) -> Result<(), Cause> {
     })
 }
 
+/// Moves the deletion of an object that is also applied to just before that, so that the object is created anew.
+fn with_recreations(items: Vec<Item>) -> Vec<Item> {
+    let (applied, mut deletions): (Vec<Item>, Vec<Item>) = items.into_iter().partition(|item| item.manifest.is_some());
+    let keys = BTreeSet::from_iter(applied.iter().map(Item::key));
+    let early = deletions.extract_if(.., |item| keys.contains(&item.key()));
+    let mut early = BTreeMap::from_iter(early.map(|item| (item.key(), item)));
+    let mut items = Vec::new();
+    for item in applied {
+        let deletion = early.remove(&item.key());
+        let is_recreated = deletion.is_some();
+        items.extend(deletion.into_iter().chain([Item { is_recreated, ..item }]));
+    }
+    items.append(&mut deletions);
+    items
+}
+
 impl Item {
+    fn key(&self) -> ObjectKey {
+        self.target.key(self.kind)
+    }
+
     /// Identifies a manifest's object. The namespace defaults to the set's.
     fn read(set: &Target, path: String, manifest: Value, deletes: bool) -> Result<Item, Cause> {
         let text = |field: &str| manifest[field].as_str().unwrap_or_default();
@@ -267,6 +293,7 @@ impl Item {
             target,
             kind,
             manifest: (!deletes).then_some(manifest),
+            is_recreated: false,
         })
     }
 
@@ -296,7 +323,11 @@ impl Item {
             });
         };
         let prefixed = |warnings: &[String]| warnings.iter().map(|text| format!("{}: {text}", self.path)).collect();
-        let Some(planned) = request.planned(server, state)? else {
+        let without = self.is_recreated.then(|| {
+            let (key, expected, uid) = (self.key(), None, None);
+            applied(state, Command::Delete { key, expected, uid })
+        });
+        let Some(planned) = request.planned(server, without.as_ref().unwrap_or(state))? else {
             let object = stored(state, &self.target, &self.target.key(self.kind))?;
             let meta = object.meta();
             // A no-op replace keeps the object's version as a precondition of the set, without changing it.
@@ -326,6 +357,13 @@ impl Item {
     }
 }
 
+/// A copy of the state after a command. If it is refused, the commit reports that.
+fn applied(state: &State, command: Command) -> State {
+    let (mut after, time) = (state.clone(), state.time());
+    after.apply(Proposal { time, command });
+    after
+}
+
 /// Admission warnings for each object, given the state and the rest of the set.
 fn admission_warnings(state: &State, items: &[Item], writes: &[Write]) -> Vec<String> {
     let objects = writes.iter().filter_map(|write| match &write.command {
@@ -337,7 +375,8 @@ fn admission_warnings(state: &State, items: &[Item], writes: &[Write]) -> Vec<St
         let warnings = state.warnings_for(object, &objects).into_iter();
         warnings.map(|text| format!("{}: {text}", item.path)).collect()
     };
-    items.iter().zip(&objects).flat_map(of_item).collect()
+    let applied = items.iter().filter(|item| item.manifest.is_some());
+    applied.zip(&objects).flat_map(of_item).collect()
 }
 
 /// Applies the items, retrying on conflicts. Returns the status and the warnings.
@@ -367,17 +406,22 @@ async fn apply(
             Ok(writes) if !is_first || writes.iter().any(|write| write.result != ApplyResult::Unchanged) => writes,
             Ok(_) | Err(_) => continue,
         };
+        let (leftovers, kept) = leftovers::find(&state, items, &writes);
+        for item in &leftovers {
+            writes.push(item.write(server, &state, None)?);
+        }
+        let all = || items.iter().chain(&leftovers);
         let results: Vec<ApplyResult> = writes.iter().map(|write| write.result).collect();
         let mut warnings: Vec<String> = writes
             .iter_mut()
             .flat_map(|write| std::mem::take(&mut write.warnings))
             .collect();
-        warnings.extend(admission_warnings(&state, items, &writes));
+        warnings.extend(kept.into_iter().chain(admission_warnings(&state, items, &writes)));
         let mut written = if results.iter().all(|result| *result == ApplyResult::Unchanged) {
             unchanged(&state, items)?
         } else {
             let commands = writes.into_iter().map(|write| write.command).collect();
-            let targets: Vec<(&str, &Target)> = items.iter().map(|item| (item.path.as_str(), &item.target)).collect();
+            let targets: Vec<(&str, &Target)> = all().map(|item| (item.path.as_str(), &item.target)).collect();
             match commit.submit(server, &state, &targets, commands).await {
                 Err(status) if status.is_conflict() || status.is_already_exists() => continue,
                 result => result?,
@@ -396,7 +440,7 @@ async fn apply(
                 object: RawObject(object),
             })
         };
-        let each = items.iter().zip(results).zip(&written.objects);
+        let each = all().zip(results).zip(&written.objects);
         let objects = each.map(to_result).collect::<Result<_, Status>>()?;
         let is_replacement = requests.iter().flatten().any(|request| request.takeover.replace);
         let status = status::of(server, &state, (commit, is_replacement), written, objects).await;

@@ -110,6 +110,7 @@ pub(crate) async fn handle(
         (Computed::EndpointHealth, Verb::Get) => endpoint_health::get(server, target, parameters).await,
         (Computed::TrafficStats, Verb::Get) => traffic_stats::get(server, target, parameters).await,
         (Computed::Certificate, Verb::Get) => certificates::get(server, target, parameters).await,
+        (Computed::EffectivePolicy, Verb::Get) => super::effective_policies::get(server, target, parameters).await,
         (Computed::ClosedSession, Verb::Get) => closed_sessions::get(server, target).await,
         (Computed::Session, Verb::Get) => sessions::get(server, target, parameters).await,
         (Computed::Session, Verb::List) => sessions::list(server, target, parameters).await,

@@ -116,7 +116,7 @@ fn decode_token(text: &str) -> Result<(String, String), Status> {
 }
 
 /// The objects with a service's label, in the order of their deletion.
-fn own_objects<'a>(state: &'a State, target: &'a Target, name: &str) -> Vec<&'a Object> {
+pub(super) fn own_objects<'a>(state: &'a State, target: &'a Target, name: &str) -> Vec<&'a Object> {
     let all = KINDS
         .into_iter()
         .flat_map(|kind| state.list(kind, target.namespace.as_deref(), None));

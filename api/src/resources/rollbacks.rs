@@ -45,7 +45,14 @@ pub(crate) async fn create(
         let planned = {
             let (state, target, name) = (Arc::clone(&state), target.clone(), received.name.clone());
             let cluster = Arc::clone(&server.cluster);
-            blocking(move || plan::plan(&state, (&target, name.as_str()), request, cluster.sealer()))
+            blocking(move || {
+                plan::plan(
+                    &state,
+                    (&target, name.as_str()),
+                    request,
+                    (cluster.sealer(), cluster.time()),
+                )
+            })
         };
         let Plan { steps, status } = planned.await??;
         let keeps_later = request.only.is_some_and(|only| only != status.from_revision);

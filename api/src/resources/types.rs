@@ -8,6 +8,7 @@ pub(crate) mod certificate;
 pub(crate) mod change_set;
 pub(crate) mod closed_session;
 pub(crate) mod custom_resource;
+pub(crate) mod effective_policy;
 pub(crate) mod endpoint_health;
 pub(crate) mod event;
 pub(crate) mod exposed_service;

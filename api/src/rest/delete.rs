@@ -26,6 +26,18 @@ use crate::rest::write::{submit, write_response};
 /// Maximum deletes in flight for one `deletecollection`.
 const CONCURRENT_DELETES: usize = 32;
 
+/// The fields of Kubernetes' `DeleteOptions`.
+const FIELDS: [&str; 8] = [
+    "apiVersion",
+    "dryRun",
+    "gracePeriodSeconds",
+    "ignoreStoreReadErrorWithClusterBreakingPotential",
+    "kind",
+    "orphanDependents",
+    "preconditions",
+    "propagationPolicy",
+];
+
 /// `DeleteOptions`, from body and query.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct DeleteOptions {
@@ -53,6 +65,7 @@ impl DeleteOptions {
                 "the body of a delete must be a DeleteOptions, not a {kind}"
             )));
         }
+        check_fields(&body)?;
         check_policy(body["propagationPolicy"].as_str())?;
         for entry in body["dryRun"].as_array().into_iter().flatten() {
             if entry != "All" {
@@ -78,6 +91,26 @@ impl DeleteOptions {
         };
         check_preconditions(target, &self.preconditions, &meta)
     }
+}
+
+/// A filter or a mistyped `dryRun` in the body would be ignored, and the request would delete more than was asked.
+fn check_fields(body: &Value) -> Result<(), Status> {
+    for (name, value) in body.as_object().into_iter().flatten() {
+        match name.as_str() {
+            "dryRun" if !value.is_array() && !value.is_null() => {
+                return Err(Status::bad_request(
+                    "dryRun: must be the list [\"All\"]; nothing was deleted",
+                ));
+            }
+            name if FIELDS.contains(&name) => {}
+            _ => {
+                return Err(Status::bad_request(format!(
+                    "DeleteOptions has no field {name:?}, and filters belong in the query; nothing was deleted"
+                )));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn check_policy(policy: Option<&str>) -> Result<(), Status> {
@@ -124,6 +157,7 @@ pub(crate) async fn delete_collection(
         .list(kind, target.namespace.as_deref(), None)
         .filter(|object| selector.matches(object.meta()))
         .map(|object| (object.key(), object.meta().uid.clone()))
+        .take(parameters.limit()?.unwrap_or(usize::MAX))
         .collect();
     let warnings;
     let mut deleted: Vec<Object> = if options.dry_run {

@@ -88,7 +88,8 @@ impl DryRun {
     /// Warnings about the commands' effect on traffic; empty if there is none.
     pub(crate) async fn warnings(self, server: &Server, caller: &Caller) -> Result<Vec<String>, Status> {
         let (state, count) = (Arc::clone(&self.before), self.commands.len());
-        let (mut warnings, run) = blocking(move || (shortened(self.effect().losses), self)).await?;
+        let (effect, run) = blocking(move || (self.effect(), self)).await?;
+        let mut warnings = [shortened(effect.losses), effect.notes].concat();
         let Some((tables, sessions)) = run.impact(server, caller).await? else {
             return Ok(warnings);
         };

@@ -54,6 +54,7 @@ pub(crate) async fn predict(server: &Server, caller: &Caller, command: &Command)
     };
     let mut warnings = shortened(effect.losses.clone());
     warnings.extend(run.overridden_revisions());
+    warnings.append(&mut effect.notes);
     effect.removed = with_traffic(server, effect.removed).await;
     if caller.tenant().is_some() {
         // A full list drops its oldest entries, which may be another tenant's.

@@ -17,7 +17,7 @@ use crate::http::body::Payload;
 use crate::http::query::Parameters;
 use crate::http::shutdown::ShutdownSignal;
 use crate::http::status::Status;
-use crate::http::{clock, metrics, response};
+use crate::http::{clock, metrics, response, write_parameters};
 use crate::request::caller::Caller;
 use crate::request::table::Current;
 use crate::request::target::Target;
@@ -114,6 +114,9 @@ async fn handle(server: &Arc<Server>, parsed: ParsedRequest, request: Request) -
         verb,
         parameters,
     } = parsed;
+    if verb.writes() && !target.resource.is_review() {
+        write_parameters::check(&target.resource, verb, &parameters)?;
+    }
     target.current = Current::of(server.cluster.watch());
     let kind = match target.resource.source {
         Source::Stored(kind) => kind,

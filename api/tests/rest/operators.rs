@@ -59,7 +59,9 @@ async fn play(steps: Vec<(Operation, bool)>) {
         let named = BTreeSet::from_iter(operation.names().into_iter().filter(|_| is_done));
         assert!(changed.is_subset(&named), "{operation:?} changed {changed:?}");
         match operation {
-            Operation::Delete(_) => named.iter().for_each(|key| assert_eq!(after[key], new[key], "{key:?} of a new service")),
+            Operation::Delete(_) => named
+                .iter()
+                .for_each(|key| assert_eq!(after[key], new[key], "{key:?} of a new service")),
             Operation::AddPolicy(service, _, setting, _) if is_done => {
                 let key: (&str, Setting) = (service, setting);
                 assert_ne!(after[&key], new[&key], "{operation:?} is accepted, and not in force");

@@ -50,26 +50,28 @@ fn prune_deletes_only_what_the_files_lack() {
         !everything.contains("service-lb") && !everything.contains("targetPort"),
         "{everything}"
     );
-    shell.run("guideway apply -f all.yaml --prune --secrets");
+    shell.run("guideway apply -f all.yaml --prune --all --secrets");
     assert_eq!(shell.run("guideway export --secrets"), everything);
     assert!(
         shell
-            .run("guideway apply -f all.yaml --prune --secrets")
+            .run("guideway apply -f all.yaml --prune --all --secrets")
             .lines()
             .all(|line| line.ends_with(" unchanged"))
     );
 
-    let refusal = shell.try_run("guideway apply -f empty --prune").expect_err("no input");
+    let refusal = shell
+        .try_run("guideway apply -f empty --prune --all")
+        .expect_err("no input");
     assert!(refusal.contains("no objects found"), "{refusal}");
     shell.run("sed -i '/^  healthCheck:/,+1d' git/services/db.yaml");
-    let diff = shell.run("guideway diff -f git --prune");
+    let diff = shell.run("guideway diff -f git --prune --all");
     assert!(
         ["--- Gateway default/old", "-  healthCheck:"]
             .iter()
             .all(|line| diff.contains(line)),
         "{diff}"
     );
-    let applied = shell.run("guideway apply -f git --prune --wait");
+    let applied = shell.run("guideway apply -f git --prune --all --wait");
     assert_eq!(applied.matches(" deleted").count(), 6, "{applied}");
     assert_eq!(
         shell.run("guideway export -n default"),

@@ -119,6 +119,11 @@ impl Accounting {
         self.traffic.retain(idle, exists, now());
     }
 
+    /// Starts the statistics of the selected keys from zero.
+    pub fn reset_statistics(&self, selects: impl Fn(&Key) -> bool) {
+        self.traffic.reset(selects);
+    }
+
     /// The recently closed sessions that a query selects, newest first. `node` goes into their IDs.
     pub fn closed_sessions(&self, node: NodeId, query: &ClosedQuery) -> Vec<ClosedSession> {
         self.traffic.closed_sessions(node, query)

@@ -109,6 +109,13 @@ impl TrafficRegistry {
         lock(&self.table).evict(|key, series| Duration::from_millis(series.idle_ms(now)) >= idle && !exists(key));
     }
 
+    /// Resets the selected keys in place, since workers may hold them.
+    pub(crate) fn reset(&self, selects: impl Fn(&Key) -> bool) {
+        let table = lock(&self.table);
+        let selected = table.series.iter().filter(|(key, _)| selects(key));
+        selected.for_each(|(_, series)| lock(series).reset());
+    }
+
     pub(crate) fn closed_sessions(&self, node: NodeId, query: &ClosedQuery) -> Vec<ClosedSession> {
         query.page(self.closed.snapshot(node))
     }

@@ -3,13 +3,15 @@
 //! A group opens atomically and never changes: adding or closing one socket would rehash most flows to other sockets.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 
+use guideway_plan::Plan;
 use guideway_plan::node::{BindAddress, BindFailure, Protocol, SocketKey};
 use rustix::io::Errno;
 
 use crate::config::Config;
+use crate::core::plan_change::is_ipv4_only;
 use crate::io::sockets::tuning::Tuning;
 use crate::io::sockets::{self, Listen};
 use crate::io::udp_socket;
@@ -25,7 +27,7 @@ pub(crate) struct Opened {
 /// Opens the group of `key`, whose clients inherit `tuning`. `held` are the addresses of the groups of its protocol
 /// that this data plane has open, and `ports` those of its UDP flows.
 pub(crate) fn open(
-    key: SocketKey,
+    (key, addresses): (SocketKey, &[IpAddr]),
     config: &Config,
     tuning: Tuning,
     held: &BTreeSet<SocketAddr>,
@@ -35,7 +37,7 @@ pub(crate) fn open(
         addresses: Vec::new(),
         sockets: (0..config.threads.get()).map(|_| Vec::new()).collect(),
     };
-    for ip in addresses(key, config) {
+    for &ip in addresses {
         let address = SocketAddr::new(ip, key.port);
         let listen = Listen {
             address,
@@ -111,11 +113,15 @@ fn open_address(
     Ok(())
 }
 
-pub(super) fn addresses(key: SocketKey, config: &Config) -> Vec<IpAddr> {
-    match key.address.resolve(config.data_address) {
+pub(super) fn addresses(key: SocketKey, config: &Config, plan: Option<&Plan>) -> Vec<IpAddr> {
+    let mut addresses = match key.address.resolve(config.data_address) {
         Some(address) => vec![address],
         None => sockets::WILDCARDS.to_vec(),
+    };
+    if plan.is_some_and(|plan| is_ipv4_only(plan, key)) {
+        addresses.retain(|address| *address != Ipv6Addr::UNSPECIFIED);
     }
+    addresses
 }
 
 /// Whether one of the two is the wildcard that covers the other.

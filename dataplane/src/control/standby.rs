@@ -62,7 +62,7 @@ impl Control {
                 };
                 let address = sockets::local_address(&socket);
                 // `data.address` may have changed.
-                let is_configured = group::addresses(*key, &self.shared.config).contains(&address.ip());
+                let is_configured = group::addresses(*key, &self.shared.config, Some(plan)).contains(&address.ip());
                 if is_configured && service(plan, *key).is_some() {
                     listeners.entry(*key).or_default().push(socket);
                     let addresses = groups.entry(*key).or_default();

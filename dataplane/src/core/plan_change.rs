@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use guideway_plan::Plan;
-use guideway_plan::node::SocketKey;
+use guideway_plan::node::{BindAddress, SocketKey};
 use guideway_plan::plan::{ListenerService, OpaqueListener};
 
 /// A plan and its difference from the previous one.
@@ -17,6 +17,8 @@ pub(crate) struct PlanChange {
     touched: BTreeSet<SocketKey>,
     /// The listeners that get no socket.
     pub(crate) socketless: BTreeSet<SocketKey>,
+    /// Existing groups that get or lose their IPv6 sockets.
+    pub(crate) reopened: BTreeSet<SocketKey>,
 }
 
 impl PlanChange {
@@ -30,12 +32,16 @@ impl PlanChange {
                 let new = alike.and_then(|plan| service(plan, old.socket));
                 !new.is_some_and(|new| is_same(&old.service, new))
             });
-        let touched = touched.map(|old| old.socket).collect();
+        let touched: BTreeSet<SocketKey> = touched.map(|old| old.socket).collect();
+        let is_reopened =
+            |key: &SocketKey| before.is_some_and(|before| is_ipv4_only(before, *key) != is_ipv4_only(&plan, *key));
+        let reopened = touched.iter().copied().filter(is_reopened).collect();
         let socketless = BTreeSet::new();
         PlanChange {
             plan,
             touched,
             socketless,
+            reopened,
         }
     }
 
@@ -46,7 +52,9 @@ impl PlanChange {
 
     /// Whether a socket that is open must be closed.
     pub(crate) fn closes(&self, socket: SocketKey) -> bool {
-        self.socketless.contains(&socket) || (self.touches(socket) && service(&self.plan, socket).is_none())
+        self.socketless.contains(&socket)
+            || self.reopened.contains(&socket)
+            || (self.touches(socket) && service(&self.plan, socket).is_none())
     }
 }
 
@@ -57,6 +65,15 @@ pub(crate) fn service(plan: &Plan, key: SocketKey) -> Option<&ListenerService> {
         .binary_search_by_key(&key, |listener| listener.socket)
         .ok()?;
     Some(&plan.listeners.get(position)?.service)
+}
+
+/// Whether a group on the nodes' own addresses has no IPv6 sockets.
+pub(crate) fn is_ipv4_only(plan: &Plan, key: SocketKey) -> bool {
+    match service(plan, key).filter(|_| key.address == BindAddress::NodeDefault) {
+        Some(ListenerService::Opaque(listener)) => listener.settings.is_ipv4_only,
+        Some(ListenerService::Tls(port)) => port.listeners.iter().all(|listener| listener.settings.is_ipv4_only),
+        None => false,
+    }
 }
 
 /// Compares pools by pointer, so that an equal copy is adopted and the old pool is freed.

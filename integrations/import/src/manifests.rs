@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use guideway_plan::object::FieldValidation;
+use guideway_plan::resource::Gateway;
 use guideway_plan::{Kind, Object};
 use serde_json::{Value, json};
 
@@ -58,10 +59,10 @@ pub(crate) fn render(report: &Report<'_>, config: &Config, addresses: &[IpAddr])
             service.format,
             service.line,
             &service.title,
-            service_objects(report, service, &groups, wildcard),
+            service_objects(report, service, &groups, (addresses, &floating)),
         );
     }
-    check_addresses(report, config, wildcard);
+    check_addresses(report, config, wildcard, !addresses.is_empty());
     objects
 }
 
@@ -83,7 +84,7 @@ fn check_loopback(report: &Report<'_>, service: &Service) -> Result<(), Problem>
 }
 
 /// Reports what the floating addresses no longer serve.
-fn check_addresses(report: &Report<'_>, config: &Config, wildcard: &[IpAddr]) {
+fn check_addresses(report: &Report<'_>, config: &Config, wildcard: &[IpAddr], is_given: bool) {
     let binds = |service: &Service, address: Option<IpAddr>| {
         service.listeners.iter().any(|listener| listener.address == address)
     };
@@ -95,7 +96,16 @@ fn check_addresses(report: &Report<'_>, config: &Config, wildcard: &[IpAddr]) {
     }
     let listeners = config.services.iter().flat_map(|service| &service.listeners);
     let mut used = BTreeSet::from_iter(listeners.filter_map(|listener| listener.address));
-    used.extend(wildcard.iter().filter(|_| !wildcards.is_empty()));
+    let unbound = wildcards
+        .iter()
+        .flat_map(|service| &service.listeners)
+        .filter(|listener| listener.address.is_none());
+    let serves = |address: &&IpAddr| {
+        unbound
+            .clone()
+            .any(|listener| address.is_ipv4() || listener.has_ipv6 || is_given)
+    };
+    used.extend(wildcard.iter().filter(serves));
     let mut first_used = None;
     for (address, line) in &config.floating {
         if used.contains(address) {
@@ -127,25 +137,32 @@ fn affinity_groups(services: &[Service]) -> BTreeSet<&str> {
     shared
 }
 
-fn service_objects(report: &Report<'_>, service: &Service, groups: &BTreeSet<&str>, wildcard: &[IpAddr]) -> Vec<Value> {
-    // A Gateway serves every listener on every address, so each address gets its own.
-    let mut gateways: BTreeMap<Option<IpAddr>, Vec<&Listener>> = BTreeMap::new();
+fn service_objects(
+    report: &Report<'_>,
+    service: &Service,
+    groups: &BTreeSet<&str>,
+    (given, floating): (&[IpAddr], &[IpAddr]),
+) -> Vec<Value> {
+    // A Gateway serves every listener on every address, so each set of addresses gets its own.
+    let mut gateways: BTreeMap<(Option<IpAddr>, Vec<IpAddr>), Vec<&Listener>> = BTreeMap::new();
     for listener in &service.listeners {
-        gateways.entry(listener.address).or_default().push(listener);
+        let addresses = match listener.address {
+            Some(address) => vec![address],
+            None if given.is_empty() => {
+                Vec::from_iter(floating.iter().copied().filter(|ip| ip.is_ipv4() || listener.has_ipv6))
+            }
+            None => given.to_vec(),
+        };
+        gateways
+            .entry((listener.address, addresses))
+            .or_default()
+            .push(listener);
     }
     let mut objects = Vec::new();
     let mut routes: BTreeMap<Route<'_>, Vec<Value>> = BTreeMap::new();
-    for (address, listeners) in gateways {
-        let name = report.name("Gateway", &format!("{} {address:?}", service.line), &service.name);
-        objects.push(gateway(
-            &name,
-            if address.is_some() {
-                address.as_slice()
-            } else {
-                wildcard
-            },
-            &listeners,
-        ));
+    for (key, listeners) in gateways {
+        let name = report.name("Gateway", &format!("{} {key:?}", service.line), &service.name);
+        objects.push(gateway(&name, &key.1, &listeners));
         for listener in listeners {
             objects.extend(client_policy(report, &name, listener));
             objects.extend(listener.objects.iter().cloned());
@@ -210,7 +227,15 @@ fn gateway(name: &str, addresses: &[IpAddr], listeners: &[&Listener]) -> Value {
         entries.push(entry);
     }
     spec["listeners"] = json!(entries);
-    with_spec(GATEWAY_API, "Gateway", name, spec)
+    let mut gateway = with_spec(GATEWAY_API, "Gateway", name, spec);
+    let ipv4_only = listeners
+        .iter()
+        .filter(|listener| addresses.is_empty() && !listener.has_ipv6);
+    let ipv4_only = Vec::from_iter(ipv4_only.map(|listener| listener_name(listener)));
+    if !ipv4_only.is_empty() {
+        gateway["metadata"]["annotations"] = json!({ Gateway::IPV4_ONLY: ipv4_only.join(",") });
+    }
+    gateway
 }
 
 fn client_policy(report: &Report<'_>, gateway: &str, listener: &Listener) -> Option<Value> {

@@ -51,6 +51,8 @@ pub(crate) struct Service {
 pub(crate) struct Listener {
     /// `None` for a wildcard bind.
     pub(crate) address: Option<IpAddr>,
+    /// Whether it binds an IPv6 address, or the IPv6 wildcard.
+    pub(crate) has_ipv6: bool,
     pub(crate) port: u16,
     pub(crate) protocol: Protocol,
     /// Empty for all names.

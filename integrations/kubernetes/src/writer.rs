@@ -68,7 +68,7 @@ impl Writer {
             (Object::Secret(stored), Object::Secret(secret)) => {
                 sealing::open(stored, self.cluster.sealer()).is_ok_and(|opened| opened.data == secret.data)
             }
-            _ => old.annotations == new.annotations && spec_equal(stored, object),
+            _ => old.annotations == new.annotations && spec_equal(stored, &state.at_level(object.clone())),
         };
         old.uid == new.uid && old.labels == new.labels && is_same()
     }

@@ -6,7 +6,7 @@ use guideway_resources::kind::Kind;
 use guideway_resources::mirror::has_direct_return;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey, spec_equal};
-use guideway_resources::resource::Backend;
+use guideway_resources::resource::{Backend, Gateway};
 use guideway_resources::settings::ForwardingMode;
 use guideway_status::exposure;
 use guideway_status::index::target_key;
@@ -34,6 +34,10 @@ impl Affected {
             if has_direct_return(old) != has_direct_return(new) {
                 self.by_backend(state, &Name::of(&new.metadata).key(Kind::Service));
             }
+        }
+        if let (Some(Object::Gateway(old)), Some(Object::Gateway(new))) = (old, new) {
+            let [old, new] = [old, new].map(|gateway| gateway.metadata.annotations.get(Gateway::IPV4_ONLY));
+            self.listeners |= old != new;
         }
         if let (Some(Object::Backend(old)), Some(new @ Object::Backend(backend))) = (old, new) {
             let writer = |backend: &Backend| backend.status.writer.as_ref().and_then(|writer| writer.endpoint);

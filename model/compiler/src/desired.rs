@@ -49,7 +49,7 @@ pub struct ClientAffinity {
 
 impl ClientAffinity {
     fn of(state: &dyn CompilerView, route: &AnyRoute<'_>, shares: &[Share]) -> ClientAffinity {
-        let policy = backend_traffic::of_rule(state, route);
+        let policy = crate::group::affinity_policy(state, route);
         let group = policy.and_then(|policy| {
             Some(format!(
                 "{}/{}",

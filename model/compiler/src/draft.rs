@@ -6,6 +6,7 @@ use std::sync::Arc;
 use guideway_plan::node::SocketKey;
 use guideway_plan::plan::{HostPattern, ListenerName, TlsHandling};
 use guideway_resources::certificate;
+use guideway_resources::inheritance::AUTHORIZATION;
 use guideway_resources::kind::Kind;
 use guideway_resources::meta::Uid;
 use guideway_resources::name::Name;
@@ -233,6 +234,9 @@ impl DraftBuilder<'_> {
         if let Some(Ok(range)) = self.state.port_range(&owner.point(&listener.name)) {
             Arc::make_mut(&mut settings).port_range = Some(*range);
         }
+        if owner.gateway.is_ipv4_only(&listener.name) {
+            Arc::make_mut(&mut settings).is_ipv4_only = true;
+        }
         let service = self.state.generating_service(&owner.gateway.metadata);
         if let Some(ranges) = service.and_then(Service::source_filter) {
             let sources = &mut Arc::make_mut(&mut settings).guard.sources;
@@ -243,13 +247,10 @@ impl DraftBuilder<'_> {
     }
 
     fn policy_settings(&mut self, owner: &Owner<'_>, listener: &Listener) -> Arc<ClientSettings> {
-        let Some(policy) = client_traffic::policy_of(self.state, owner, &listener.name) else {
+        let Some(policy) = client_traffic::policies(self.state, owner, &listener.name).merged() else {
             return Arc::clone(&self.unset);
         };
-        let settings = ClientSettings {
-            refusals: guideway_resources::fields::client_refusals(&policy.spec),
-            ..policy.spec.settings_with(self.filter(policy))
-        };
+        let settings = policy.settings_with(policy.source(AUTHORIZATION).and_then(|source| self.filter(source)));
         if settings == *self.unset {
             Arc::clone(&self.unset)
         } else {

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use guideway_maglev::{Target, Weighted};
 use guideway_plan::plan::AffinityGroup;
+use guideway_resources::inheritance::AFFINITY;
 use guideway_resources::kind::Kind;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{AnyRoute, BackendTrafficPolicy};
@@ -14,9 +15,17 @@ use guideway_status::index::target_key;
 use crate::record::WeightedList;
 use crate::view::CompilerView;
 
+/// The policy that a route's affinity comes from.
+pub(crate) fn affinity_policy<'a>(
+    state: &'a dyn CompilerView,
+    route: &AnyRoute<'_>,
+) -> Option<&'a BackendTrafficPolicy> {
+    backend_traffic::of_rule(state, route)?.source(AFFINITY)
+}
+
 /// The affinity group of a route: all routes under policies of one namespace that name the same group.
 pub(crate) fn group_of(state: &dyn CompilerView, route: &AnyRoute<'_>) -> Option<AffinityGroup> {
-    let own = backend_traffic::of_rule(state, route)?;
+    let own = affinity_policy(state, route)?;
     let name = own.spec.affinity_group()?;
     let namespace = own.metadata.namespace.as_str();
     let is_in_group = |policy: &BackendTrafficPolicy| {
@@ -38,9 +47,7 @@ pub(crate) fn group_of(state: &dyn CompilerView, route: &AnyRoute<'_>) -> Option
     }
     // Another policy may take precedence on a targeted route.
     routes.retain(|key| {
-        let policy = state
-            .route(key)
-            .and_then(|route| backend_traffic::of_rule(state, &route));
+        let policy = state.route(key).and_then(|route| affinity_policy(state, &route));
         policy.is_some_and(is_in_group)
     });
     let pools: BTreeSet<_> = routes.iter().filter_map(|key| state.pool_number(key)).collect();

@@ -84,7 +84,7 @@ impl PoolBuilder<'_> {
             let kept = kept.filter(|entry| pool.endpoint_phase(*entry) == Some(EndpointPhase::Draining));
             pool.kept = Vec::from_iter(BTreeSet::from_iter(kept));
         }
-        pool.quic = backend_traffic::of_rule(self.state, route).and_then(|policy| policy.spec.affinity.quic_settings());
+        pool.quic = backend_traffic::of_rule(self.state, route).and_then(|policy| policy.spec.quic_settings());
         pool.balancing = balancing;
         pool.standby = standby;
         pool.group = group;
@@ -126,7 +126,7 @@ impl PoolBuilder<'_> {
         let Some(policy) = backend_traffic::of_rule(self.state, route) else {
             return Balancing::default();
         };
-        let per_datagram = route.kind == Kind::UdpRoute && policy.spec.udp.balancing == UdpBalancing::PerDatagram;
+        let per_datagram = route.kind == Kind::UdpRoute && policy.spec.udp.balancing == Some(UdpBalancing::PerDatagram);
         let algorithm = match policy.spec.algorithm() {
             _ if per_datagram => Algorithm::RoundRobin,
             Algorithm::Maglev => return Balancing::default(),
@@ -139,7 +139,7 @@ impl PoolBuilder<'_> {
             algorithm,
             per_datagram,
             weights: weights.collect(),
-            scope: policy.spec.load_balancer.scope,
+            scope: policy.spec.balancing_scope(),
         }
     }
 

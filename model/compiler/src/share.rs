@@ -228,7 +228,7 @@ fn share(
     let (found, origin) = endpoints(state, route, &referent);
     let found = found.drained(state, route.kind == Kind::UdpRoute);
     let mut settings = backend_traffic::settings(state, route, &referent);
-    if let Some(policy) = backend_traffic::policy_of(state, route, &referent) {
+    if let Some(policy) = backend_traffic::policies(state, route, &referent).merged() {
         settings.refusals = guideway_resources::fields::backend_refusals(&policy.spec);
     }
     let (exclusion, health) = checks(state, route, &referent, settings.proxy.map(|proxy| proxy.version)).unzip();

@@ -98,3 +98,12 @@ pub const UDP_EJECTION: u32 = 10;
 /// Introduced one writer for all Backends that share a server, leases that outlive their Backend, switchovers that ignore the wall clock,
 /// the election of writers by the nodes that reach them, and `tls` in a Galera check.
 pub const WRITER_GROUPS: u32 = 10;
+
+/// From this level on, traffic policies add up. Before it, the most specific policy applied alone.
+pub const INHERITANCE: u32 = 11;
+
+/// From this level on, a Drain whose target does not exist is refused unless it is forced.
+pub const DRAIN_TARGETS: u32 = 11;
+
+/// From this level on, a revision that deletes a Gateway also records the Bans that go with it.
+pub const BANS_OF_SERVICES: u32 = 11;

@@ -9,6 +9,7 @@ pub mod duration;
 pub mod fields;
 mod format;
 pub mod generated;
+pub mod inheritance;
 pub mod kind;
 pub mod level;
 pub mod meta;

@@ -60,6 +60,8 @@ pub struct ClientSettings {
     pub backend_certificate: Option<Arc<Certificate>>,
     /// The ACL, connection limits and rate limits.
     pub guard: GuardSettings,
+    /// Whether the listener leaves out `[::]` where it listens on all of a node's addresses.
+    pub is_ipv4_only: bool,
     /// The limits at which the listener stops accepting.
     pub accept_limits: Vec<AcceptLimit>,
     /// The policy's settings that the kernel does not implement.

@@ -6,15 +6,21 @@ mod affected;
 mod certificates;
 mod firewall;
 mod frontends;
+mod in_force;
+mod leftovers;
 mod losses;
+mod overrides;
 mod overview;
 mod route;
 
 pub use guideway_status::healthy::ENDPOINTS_DOWN;
 
-pub use self::affected::routes_using;
+pub use self::affected::{created_between, routes_using};
 pub use self::firewall::{is_forwarded_from_start, may_be_forwarded, unfiltered_routes};
 pub use self::frontends::removed_frontends;
+pub(crate) use self::in_force::subject_owners;
+pub use self::in_force::{Settings, Sources, Subject, settings_along, settings_of, values_of};
+pub use self::leftovers::leftovers;
 pub use self::losses::ChangeEffect;
 pub(crate) use self::overview::{Located, located};
 pub use self::overview::{Problems, object_problems, problems};

@@ -27,6 +27,7 @@ mod members;
 mod names;
 mod node_names;
 mod nonlocal;
+mod policies;
 pub(crate) mod pools;
 pub(crate) mod port_ranges;
 mod quotas;

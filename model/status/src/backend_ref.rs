@@ -22,6 +22,14 @@ pub enum Referent<'a> {
 }
 
 impl<'a> Referent<'a> {
+    /// The key of the Service or Backend.
+    pub fn key(&self) -> ObjectKey {
+        match *self {
+            Referent::Service(service, _) => Name::of(&service.metadata).key(Kind::Service),
+            Referent::Backend(backend, _) => Name::of(&backend.metadata).key(Kind::Backend),
+        }
+    }
+
     /// The namespace of the Service or Backend.
     pub(crate) fn namespace(&self) -> &'a str {
         match *self {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use guideway_resources::inheritance::{HEALTH_CHECK, Merged};
 use guideway_resources::kind::Kind;
 use guideway_resources::meta::ObjectMeta;
 use guideway_resources::name::Name;
@@ -15,22 +16,23 @@ use crate::backend_ref::{Referent, resolve};
 use crate::condition::{ACCEPTED, Derived, Stamp};
 use crate::default_mode;
 use crate::index::target_key;
-use crate::policy::{as_ancestor, conflicted, rival, status, winner};
+use crate::policy::{as_ancestor, lost_conflict, status};
+use crate::precedence::Precedence;
 use crate::view::StateView;
 
-/// The policy for sessions from a route's first rule to `referent`.
-pub fn policy_of<'a>(
+/// The policies for sessions from a route's first rule to `referent`: the route's, then the backend's.
+pub fn policies<'a>(
     state: &'a dyn StateView,
     route: &AnyRoute<'_>,
     referent: &Referent<'_>,
-) -> Option<&'a BackendTrafficPolicy> {
-    of_route(state, route).or_else(|| of_referent(state, referent))
+) -> Precedence<'a, BackendTrafficPolicy> {
+    then_of_referent(of_route(state, route), state, referent)
 }
 
 /// The effective settings for sessions from a route's first rule to `referent`.
 pub fn settings(state: &dyn StateView, route: &AnyRoute<'_>, referent: &Referent<'_>) -> BackendSettings {
-    let policy = policy_of(state, route, referent);
-    let mut settings = policy.map(|policy| policy.spec.settings()).unwrap_or_default();
+    let policy = policies(state, route, referent).merged();
+    let mut settings = policy.as_ref().map(|policy| policy.spec.settings()).unwrap_or_default();
     if policy.is_none_or(|policy| policy.spec.forwarding == BackendForwarding::default()) {
         settings.forwarding = default_mode::of_route(state, &Name::of(route.metadata).key(route.kind));
     }
@@ -62,21 +64,26 @@ pub fn preserves_client_address(state: &dyn StateView, route: &AnyRoute<'_>) -> 
     referents.any(|referent| settings(state, route, &referent).preserves_client_address)
 }
 
-/// The policy for rule-wide settings such as affinity and algorithm: the route's, or else that of the first backendRef
-/// that has one.
-pub fn of_rule<'a>(state: &'a dyn StateView, route: &AnyRoute<'_>) -> Option<&'a BackendTrafficPolicy> {
-    of_route(state, route).or_else(|| {
-        let key = Name::of(route.metadata).key(route.kind);
-        let mut refs = route.spec.backend_refs().iter();
-        refs.find_map(|backend| of_referent(state, &resolve(state, &key, backend).ok()?))
+/// The policies for rule-wide settings such as affinity and algorithm: the route's, then those of each backendRef in turn.
+pub fn rule_policies<'a>(state: &'a dyn StateView, route: &AnyRoute<'_>) -> Precedence<'a, BackendTrafficPolicy> {
+    let key = Name::of(route.metadata).key(route.kind);
+    let refs = route.spec.backend_refs().iter();
+    let referents = refs.filter_map(|backend| resolve(state, &key, backend).ok());
+    referents.fold(of_route(state, route), |found, referent| {
+        then_of_referent(found, state, &referent)
     })
+}
+
+/// The rule-wide settings of a route's first rule.
+pub fn of_rule<'a>(state: &'a dyn StateView, route: &AnyRoute<'_>) -> Option<Merged<'a, BackendTrafficPolicy>> {
+    rule_policies(state, route).merged()
 }
 
 /// The session affinity of a route's first rule.
 pub fn affinity(state: &dyn StateView, route: &AnyRoute<'_>) -> Affinity {
     let key = Name::of(route.metadata).key(route.kind);
-    let policy = of_rule(state, route);
-    let mut affinity = policy.map(|policy| policy.spec.affinity.settings()).unwrap_or_default();
+    let of_policy = of_rule(state, route).and_then(|policy| Some(policy.spec.affinity.as_ref()?.settings()));
+    let mut affinity = of_policy.unwrap_or_default();
     // A policy's client-IP affinity overrides the Service's, since it has more settings.
     let of_service = |backend| match resolve(state, &key, backend) {
         Ok(Referent::Service(service, _)) => service.affinity(),
@@ -91,14 +98,15 @@ pub fn affinity(state: &dyn StateView, route: &AnyRoute<'_>) -> Affinity {
     affinity
 }
 
-/// The health check for `referent` in a route's first rule: from the most specific policy if it has one, else from the
-/// Backend. The metadata is that of the object which has it.
+/// The health check for `referent` in a route's first rule: from a policy, or else from the Backend.
+/// The metadata is that of the object which has it.
 pub fn health<'a>(
     state: &'a dyn StateView,
     route: &AnyRoute<'_>,
     referent: &Referent<'a>,
 ) -> Option<(&'a HealthCheck, &'a ObjectMeta)> {
-    let policy = of_route(state, route).or_else(|| of_referent(state, referent));
+    let merged = policies(state, route, referent).merged();
+    let policy = merged.and_then(|merged| merged.source(HEALTH_CHECK));
     let own = match *referent {
         Referent::Backend(backend, _) => backend.spec.health_check.as_ref().zip(Some(&backend.metadata)),
         Referent::Service(..) => None,
@@ -107,29 +115,28 @@ pub fn health<'a>(
     of_policy.or(own)
 }
 
-/// The policy for a route's first rule, or for the route.
-fn of_route<'a>(state: &'a dyn StateView, route: &AnyRoute<'_>) -> Option<&'a BackendTrafficPolicy> {
+/// The policies for a route's first rule, and for the route.
+fn of_route<'a>(state: &'a dyn StateView, route: &AnyRoute<'_>) -> Precedence<'a, BackendTrafficPolicy> {
     let own = Name::of(route.metadata).key(route.kind);
-    let rule = route.spec.rules.first().and_then(|rule| rule.name.as_deref());
-    rule.and_then(|rule| find(state, &own, Some(rule)))
-        .or_else(|| find(state, &own, None))
+    let of_rule = match route.spec.rules.first().and_then(|rule| rule.name.as_deref()) {
+        Some(rule) => Precedence::default().then(state, &own, Some(rule)),
+        None => Precedence::default(),
+    };
+    of_rule.then(state, &own, None)
 }
 
-/// The policy for the port of a Service, for the Service, or for the Backend.
-fn of_referent<'a>(state: &'a dyn StateView, referent: &Referent<'_>) -> Option<&'a BackendTrafficPolicy> {
+/// Appends the policies for the port of a Service and for the Service, or those for the Backend.
+fn then_of_referent<'a>(
+    found: Precedence<'a, BackendTrafficPolicy>,
+    state: &'a dyn StateView,
+    referent: &Referent<'_>,
+) -> Precedence<'a, BackendTrafficPolicy> {
     match referent {
         Referent::Service(service, port) => {
             let key = Name::of(&service.metadata).key(Kind::Service);
-            find(state, &key, Some(&port.name)).or_else(|| find(state, &key, None))
+            found.then(state, &key, Some(&port.name)).then(state, &key, None)
         }
-        Referent::Backend(backend, _) => find(state, &Name::of(&backend.metadata).key(Kind::Backend), None),
-    }
-}
-
-fn find<'a>(state: &'a dyn StateView, target: &ObjectKey, section: Option<&str>) -> Option<&'a BackendTrafficPolicy> {
-    match winner(state, Kind::BackendTrafficPolicy, target, section)? {
-        Object::BackendTrafficPolicy(policy) => Some(policy),
-        _ => None,
+        Referent::Backend(backend, _) => found.then(state, &Name::of(&backend.metadata).key(Kind::Backend), None),
     }
 }
 
@@ -169,8 +176,8 @@ fn accepted(state: &dyn StateView, policy: &AnyPolicy<'_>, target: &PolicyTarget
     if let Some(foreign) = crate::policy::foreign_target(state, policy, &key) {
         return foreign;
     }
-    if let Some(rival) = rival(state, policy, target) {
-        return conflicted(&rival);
+    if let Some(conflict) = lost_conflict(state, policy, target) {
+        return conflict;
     }
     let message = "in force for new sessions, unless a policy for the route or for a part of the target says otherwise";
     Derived::holds(ACCEPTED, "Accepted", message)

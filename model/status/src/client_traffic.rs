@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use guideway_resources::inheritance::CLIENT_CERTIFICATE;
 use guideway_resources::kind::Kind;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{AnyPolicy, ClientTrafficPolicy, PolicyStatus, PolicyTarget};
@@ -12,7 +13,8 @@ use crate::addresses::gateway_key;
 use crate::condition::{ACCEPTED, Derived, Stamp};
 use crate::index::target_key;
 use crate::owner::Owner;
-use crate::policy::{as_ancestor, conflicted, rival, status, winner};
+use crate::policy::{as_ancestor, lost_conflict, status};
+use crate::precedence::Precedence;
 use crate::view::StateView;
 use crate::{client_certificate, inputs, up_to_date};
 
@@ -23,20 +25,30 @@ pub fn clients(
     listener: &str,
     sealer: Option<&dyn Sealer>,
 ) -> Option<Arc<ClientTrust>> {
-    client_certificate::trust(state, policy_of(state, owner, listener)?, sealer)
+    let policy = policies(state, owner, listener).merged()?.source(CLIENT_CERTIFICATE)?;
+    client_certificate::trust(state, policy, sealer)
 }
 
-/// The policy that a listener of `owner` has.
-pub fn policy_of<'a>(state: &'a dyn StateView, owner: &Owner<'_>, listener: &str) -> Option<&'a ClientTrafficPolicy> {
-    let find = |target: &ObjectKey, section| winner(state, Kind::ClientTrafficPolicy, target, section);
-    let gateway = gateway_key(owner.gateway);
-    let found = find(&owner.key, Some(listener))
-        .or_else(|| find(&owner.key, None))
-        .or_else(|| find(&gateway, None));
-    match found {
-        Some(Object::ClientTrafficPolicy(policy)) => Some(policy),
-        _ => None,
+/// The policies of a listener: its own, then those of its ListenerSet, then those of its Gateway.
+pub fn policies<'a>(
+    state: &'a dyn StateView,
+    owner: &Owner<'_>,
+    listener: &str,
+) -> Precedence<'a, ClientTrafficPolicy> {
+    let own = of_listener(state, &owner.key, listener).then(state, &owner.key, None);
+    match owner.key.kind {
+        Kind::ListenerSet => own.then(state, &gateway_key(owner.gateway), None),
+        _ => own,
     }
+}
+
+/// The policies that name a listener.
+pub fn of_listener<'a>(
+    state: &'a dyn StateView,
+    owner: &ObjectKey,
+    listener: &str,
+) -> Precedence<'a, ClientTrafficPolicy> {
+    Precedence::default().then(state, owner, Some(listener))
 }
 
 /// A policy's status: one entry for each managed or missing target.
@@ -83,8 +95,8 @@ fn accepted(state: &dyn StateView, policy: &AnyPolicy<'_>, target: &PolicyTarget
     if let Some(foreign) = crate::policy::foreign_target(state, policy, &key) {
         return Some(foreign);
     }
-    if let Some(rival) = rival(state, policy, target) {
-        return Some(conflicted(&rival));
+    if let Some(conflict) = lost_conflict(state, policy, target) {
+        return Some(conflict);
     }
     if let Some(section) = &target.section_name
         && let Some(Err((reason, message))) = state.port_range(&owner.point(section))

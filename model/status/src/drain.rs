@@ -43,13 +43,9 @@ pub fn phase(drain: &Drain, now: UnixMillis) -> DrainPhase {
     }
 }
 
-/// Whether the target exists.
-fn accepted(state: &dyn StateView, drain: &Drain) -> Derived {
-    let not_found = |message| Derived::fails(ACCEPTED, "TargetNotFound", message);
-    let Some(target) = drain.spec.target.drained() else {
-        return not_found("the target names nothing".to_owned());
-    };
-    let missing = match target {
+/// Says what is missing, if the target of a Drain does not exist.
+pub fn missing_target(state: &dyn StateView, target: Drained<'_>) -> Option<String> {
+    match target {
         Drained::Endpoint(address) if !state.is_endpoint(address) => {
             Some(format!("no Backend and no EndpointSlice has an endpoint {address}"))
         }
@@ -59,8 +55,16 @@ fn accepted(state: &dyn StateView, drain: &Drain) -> Derived {
         }
         Drained::Node(name) if state.node_named(name).is_none() => Some(format!("there is no {target}")),
         Drained::Endpoint(_) | Drained::Node(_) => None,
+    }
+}
+
+/// Whether the target exists.
+fn accepted(state: &dyn StateView, drain: &Drain) -> Derived {
+    let not_found = |message| Derived::fails(ACCEPTED, "TargetNotFound", message);
+    let Some(target) = drain.spec.target.drained() else {
+        return not_found("the target names nothing".to_owned());
     };
-    match missing {
+    match missing_target(state, target) {
         Some(message) => not_found(message),
         None => {
             let message = match target {

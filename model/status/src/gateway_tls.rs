@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use guideway_resources::inheritance::CLIENT_CERTIFICATE;
 use guideway_resources::name::Name;
 use guideway_resources::resource::{FrontendValidation, FrontendValidationMode, Gateway, Listener, Secret};
 use guideway_resources::sealing::Sealer;
@@ -10,7 +11,7 @@ use guideway_resources::settings::ClientTrust;
 use crate::addresses::gateway_key;
 use crate::certificates::{self, CertificateReason};
 use crate::client_certificate::{Rejection, bundle};
-use crate::client_traffic::policy_of;
+use crate::client_traffic::policies;
 use crate::condition::{Derived, INSECURE_FRONTEND_VALIDATION, RESOLVED_REFS, enumerate};
 use crate::listener::terminates;
 use crate::owner::Owner;
@@ -101,7 +102,9 @@ fn requirement(state: &dyn StateView, owner: &Owner<'_>, listener: &Listener) ->
         let remedy = format!("exempt the port with perPort: [{{port: {}, tls: {{}}}}]", listener.port);
         return Some(("spec.tls.frontend of the Gateway".to_owned(), remedy));
     }
-    let policy = policy_of(state, owner, &listener.name)?;
+    let policy = policies(state, owner, &listener.name)
+        .merged()?
+        .source(CLIENT_CERTIFICATE)?;
     let mut targets = policy.spec.target_refs.iter();
     let is_named =
         targets.any(|target| target.name == owner.key.name && target.section_name.as_ref() == Some(&listener.name));

@@ -40,6 +40,7 @@ mod load_balancer;
 pub mod overlay;
 pub mod owner;
 pub mod policy;
+pub mod precedence;
 pub mod requests;
 pub mod route;
 pub mod service;

@@ -1,19 +1,18 @@
-//! Policy precedence and per-ancestor status (GEP-713).
-//!
-//! Policies are not merged: the most specific one applies in full. For a listener the order is listener, ListenerSet,
-//! Gateway. For a backendRef it is route rule, route, Service port, Service or Backend, so a route's policy overrides
-//! its backend's. Of two policies of one kind with the same target, the older wins.
+//! The policies of a target, their conflicts, and per-ancestor status (GEP-713).
 
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::mirror::{OTHER_SOURCE, source_of};
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{
-    AnyPolicy, CONTROLLER_NAME, ParentReference, PolicyAncestorStatus, PolicyStatus, PolicyTarget,
+    AnyPolicy, BackendTrafficPolicy, CONTROLLER_NAME, ClientTrafficPolicy, ParentReference, PolicyAncestorStatus,
+    PolicyStatus, PolicyTarget,
 };
 
 use crate::condition::{ACCEPTED, Derived, RESOLVED_REFS, Stamp, UP_TO_DATE, merge};
 use crate::index::target_key;
+use crate::precedence::{self, Conflict};
 use crate::view::StateView;
 
 /// Maximum entries in `ancestors`; excess entries of other controllers are dropped.
@@ -21,15 +20,58 @@ const ANCESTORS: usize = 16;
 /// The condition types that this controller owns.
 const OWNED_TYPES: [&str; 3] = [ACCEPTED, RESOLVED_REFS, UP_TO_DATE];
 
-/// The winning policy of `kind` for the whole `target`, or for exactly this `section`.
-pub fn winner<'a>(
+/// The policies of `kind` for the whole `target`, or for exactly this `section`, the oldest first.
+pub(crate) fn of_target<'a>(
+    state: &'a dyn StateView,
+    kind: Kind,
+    target: &ObjectKey,
+    section: Option<&str>,
+) -> impl Iterator<Item = &'a Object> {
+    let wanted = move |found: &PolicyTarget| found.section_name.as_deref() == section;
+    of_kind(state, kind, target).filter(move |object| targets(object, target).any(wanted))
+}
+
+/// The oldest policy of `kind` for the whole `target`, or for exactly this `section`.
+pub(crate) fn winner<'a>(
     state: &'a dyn StateView,
     kind: Kind,
     target: &ObjectKey,
     section: Option<&str>,
 ) -> Option<&'a Object> {
-    let wanted = |found: &PolicyTarget| found.section_name.as_deref() == section;
-    of_kind(state, kind, target).find(|object| targets(object, target).any(wanted))
+    of_target(state, kind, target, section).next()
+}
+
+/// The conflicts among the traffic policies that share a target with `policy`.
+pub fn conflicts(state: &dyn StateView, policy: &AnyPolicy<'_>, target: &PolicyTarget) -> Vec<Conflict> {
+    let section = target.section_name.as_deref();
+    match (policy.kind, target_key(target, &policy.metadata.namespace)) {
+        (Kind::ClientTrafficPolicy, Some(key)) => precedence::conflicts::<ClientTrafficPolicy>(state, &key, section),
+        (Kind::BackendTrafficPolicy, Some(key)) => precedence::conflicts::<BackendTrafficPolicy>(state, &key, section),
+        _ => Vec::new(),
+    }
+}
+
+/// The condition for a traffic policy that loses to an older one with the same target.
+pub(crate) fn lost_conflict(state: &dyn StateView, policy: &AnyPolicy<'_>, target: &PolicyTarget) -> Option<Derived> {
+    if state.level() < level::INHERITANCE {
+        return rival(state, policy, target).as_ref().map(conflicted);
+    }
+    let own = Name::of(policy.metadata).key(policy.kind);
+    let mut conflicts = conflicts(state, policy, target).into_iter();
+    let Conflict {
+        ignored: (setting, _),
+        winner,
+        is_duplicate,
+    } = conflicts.find(|conflict| conflict.ignored.1 == own)?;
+    let cause = if is_duplicate {
+        "sets it too"
+    } else {
+        "has a setting that cannot be combined with it"
+    };
+    let message = format!(
+        "spec.{setting} is not in force, because {winner} is older, has the same target and {cause}; remove it from one of them"
+    );
+    Some(Derived::fails(ACCEPTED, "Conflicted", message))
 }
 
 /// The older policy that overrides `policy` on a target.

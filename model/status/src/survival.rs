@@ -99,7 +99,7 @@ fn how_sessions_are_forwarded(
     listeners: &[(&Listener, Vec<HostKey>)],
 ) -> &'static str {
     let has_quic_affinity =
-        backend_traffic::of_rule(state, route).is_some_and(|policy| policy.spec.affinity.quic_settings().is_some());
+        backend_traffic::of_rule(state, route).is_some_and(|policy| policy.spec.quic_settings().is_some());
     let mut protocols = listeners.iter().map(|(listener, _)| listener);
     if protocols.any(|listener| listener.is_quic() || (has_quic_affinity && listener.protocol == "UDP")) {
         "new connections are handed over to the kernel after the handshake, and then any other node can continue them"

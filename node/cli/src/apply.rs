@@ -50,13 +50,16 @@ pub(crate) struct ApplyArgs {
 /// The flags that `guideway diff -f` has too.
 #[derive(Debug, Args)]
 pub(crate) struct ScopeArgs {
-    /// Namespace for objects that do not specify one, and the only one that --prune deletes from. Default: default, and all
-    #[arg(short, long, value_name = "NAMESPACE", requires = "filenames")]
+    /// Namespace for objects that do not specify one, and the only one that --prune deletes from. Default: default
+    #[arg(short, long, value_name = "NAMESPACE", requires = "filenames", group = "extent")]
     namespace: Option<String>,
     /// Make the cluster match the files: delete the objects that `guideway export` prints and the files lack, and remove the fields
-    /// that they omit. Reads subdirectories too
-    #[arg(long, requires = "filenames")]
+    /// that they omit. Reads subdirectories too. Needs --namespace or --all
+    #[arg(long, requires = "filenames", requires = "extent")]
     prune: bool,
+    /// Let --prune delete from the whole cluster, including namespaces and role bindings
+    #[arg(long, requires = "prune", group = "extent")]
+    all: bool,
     /// Let --prune delete Secrets and API tokens too, for files from `guideway export --secrets`
     #[arg(long, requires = "prune")]
     secrets: bool,

@@ -1,5 +1,6 @@
-//! `guideway describe`: objects with their conditions and events.
+//! `guideway describe`: objects with their conditions, settings in force and events.
 
+use guideway_client::addresses::GROUP;
 use guideway_client::discovery::{self, Resource};
 use guideway_client::list::matching;
 use guideway_client::{self as client, Client, RequestError};
@@ -10,11 +11,20 @@ use super::configuration::without_server_fields;
 use super::exit::Failure;
 use super::format::Output;
 use super::get::GetError;
-use super::output::print;
+use super::output::{first_names, print};
 use super::selection::{SelectionArgs, require};
 
 /// Each object costs a request for its events.
 const MAX_OBJECTS: usize = 200;
+
+const KINDS_WITH_SETTINGS: [&str; 6] = [
+    "ExposedService",
+    "Gateway",
+    "ListenerSet",
+    "TCPRoute",
+    "UDPRoute",
+    "TLSRoute",
+];
 
 pub(super) async fn execute(client: &Client, args: &SelectionArgs) -> Result<(), Failure> {
     let resources = discovery::resources(client).await.map_err(GetError::from)?;
@@ -48,6 +58,7 @@ async fn describe(client: &Client, resource: &Resource, mut object: Value) -> St
     let mut status = object["status"].take();
     take_conditions(&mut status, "-", &mut conditions);
     let events = events(client, resource, &object["metadata"]).await;
+    let settings = settings(client, resource, &object["metadata"]).await;
     let mut object = without_server_fields(object);
     if resource.kind == "Secret" {
         let values = object["data"]
@@ -63,6 +74,11 @@ async fn describe(client: &Client, resource: &Resource, mut object: Value) -> St
     if conditions.len() > 1 {
         text += &format!("Conditions:\n{}", columns::aligned(&conditions, "  "));
     }
+    text += &match settings {
+        Ok(rows) if rows.len() > 1 => format!("Settings in force:\n{}", columns::aligned(&rows, "  ")),
+        Ok(_) => String::new(),
+        Err(error) => format!("Settings in force: {}\n", error.message()),
+    };
     text + &match events {
         Ok(rows) if rows.len() > 1 => format!("Events:\n{}", columns::aligned(&rows, "  ")),
         Ok(_) => "Events: none\n".to_owned(),
@@ -90,6 +106,30 @@ fn take_conditions(status: &mut Value, owner: &str, rows: &mut Vec<[String; 5]>)
         let name = names.into_iter().find_map(Value::as_str).unwrap_or("-").to_owned();
         take_conditions(part, &name, rows);
     }
+}
+
+async fn settings(client: &Client, resource: &Resource, metadata: &Value) -> Result<Vec<[String; 4]>, RequestError> {
+    let mut rows = vec![["SETTING", "SOURCE", "APPLIES TO", "VALUE"].map(str::to_owned)];
+    if !KINDS_WITH_SETTINGS.contains(&resource.kind.as_str()) {
+        return Ok(rows);
+    }
+    let (namespace, kind) = (text(&metadata["namespace"]), resource.kind.to_lowercase());
+    let path = format!(
+        "{GROUP}/namespaces/{namespace}/effectivepolicies/{kind}.{}",
+        text(&metadata["name"])
+    );
+    let policy = client.find(&path).await?.unwrap_or_default();
+    for setting in policy["status"]["settings"].as_array().into_iter().flatten() {
+        let subjects = Vec::from_iter(setting["appliesTo"].as_array().into_iter().flatten().map(text));
+        let value = setting["value"].as_str().unwrap_or("(you may not read it)").to_owned();
+        rows.push([
+            text(&setting["field"]),
+            text(&setting["source"]),
+            first_names(&subjects),
+            value,
+        ]);
+    }
+    Ok(rows)
 }
 
 async fn events(client: &Client, resource: &Resource, metadata: &Value) -> Result<Vec<[String; 4]>, RequestError> {

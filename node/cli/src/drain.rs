@@ -234,9 +234,10 @@ async fn checked_manifest(client: &Client, args: &DrainArgs, target: &Target) ->
         .replace(|c: char| !c.is_ascii_alphanumeric(), "-");
     let metadata = json!({ "name": name.trim_end_matches('-') });
     let drain = manifest::object("guideway.dev/v1alpha1", "Drain", &metadata, &spec);
-    // The API stores a Drain of an unknown target. Here that is a typing error, and the real target would keep its
-    // sessions.
-    let tried = client.post(&format!("{DRAINS}?dryRun=All"), &drain).await?;
+    // With --force the API would store a Drain of an unknown target. Here that is a typing error, and the real target would keep its sessions.
+    let mut forced = drain.clone();
+    forced["spec"]["force"] = json!(true);
+    let tried = client.post(&format!("{DRAINS}?dryRun=All"), &forced).await?;
     let accepted = condition(&tried["status"], "Accepted");
     if accepted["status"] == "False" {
         let problem = message(accepted).to_owned();

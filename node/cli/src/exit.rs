@@ -54,9 +54,10 @@ const DATA_DIRECTORY: u8 = 4;
 const ADDRESS: u8 = 5;
 const CLUSTER: u8 = 6;
 const INCOMPLETE: u8 = 7;
+const DIFFERENT: u8 = 8;
 
 /// Every exit code of a failure, with its meaning.
-pub(super) const CODES: [(u8, &str); 7] = [
+pub(super) const CODES: [(u8, &str); 8] = [
     (FAILED, "general failure; see the error message"),
     (USAGE, "invalid command line"),
     (CONFIGURATION, "invalid configuration or kubeconfig"),
@@ -67,6 +68,7 @@ pub(super) const CODES: [(u8, &str); 7] = [
     (ADDRESS, "cannot bind an address or port"),
     (CLUSTER, "the cluster is unreachable or rejected the request"),
     (INCOMPLETE, "import left a service out"),
+    (DIFFERENT, "`diff --exit-code` found a difference"),
 ];
 
 /// Why a command failed.
@@ -127,6 +129,8 @@ pub(super) enum Failure {
     Apply(#[from] ApplyError),
     #[error(transparent)]
     History(#[from] HistoryError),
+    #[error("there are differences")]
+    Differences,
     #[error(transparent)]
     Rollout(#[from] RolloutError),
     #[error(transparent)]
@@ -226,6 +230,7 @@ impl Failure {
             Failure::Apply(_) | Failure::Rollout(_) => FAILED,
             Failure::History(HistoryError::Request(_) | HistoryError::NotFound(_)) => CLUSTER,
             Failure::History(_) => FAILED,
+            Failure::Differences => DIFFERENT,
             Failure::Import(ImportError::LeftOut(_)) => INCOMPLETE,
             Failure::Import(_) => FAILED,
             Failure::Expose(ExposeError::Yaml(_)) | Failure::Get(GetError::Yaml(_)) => FAILED,

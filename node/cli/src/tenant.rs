@@ -130,7 +130,10 @@ pub(super) async fn execute(client: &Client, task: &Task) -> Result<String, Tena
         ]);
     }
     let quota = stored::quota(client, args).await?;
-    let objects = [args.namespace(), policy, quota, stored::binding(client, args).await?];
+    let (binding, has_other_role) = stored::binding(client, args).await?;
+    let replaced =
+        has_other_role.then(|| manifest::reference(&format!("{RBAC}/v1"), "RoleBinding", &binding["metadata"]));
+    let objects = [args.namespace(), policy, quota, binding];
     if args.dry_run {
         return Ok(manifest::yaml(&objects)?);
     }
@@ -140,7 +143,8 @@ pub(super) async fn execute(client: &Client, task: &Task) -> Result<String, Tena
         manager: MANAGER,
         force: args.force_conflicts,
     };
-    let applied = change.apply(client).await.map_err(|error| match error.is_conflict() {
+    let applied = change.apply_and_delete(client, replaced.as_slice()).await;
+    let applied = applied.map_err(|error| match error.is_conflict() {
         true => TenantError::Conflict {
             message: error.message(),
         },

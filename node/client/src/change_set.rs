@@ -58,11 +58,7 @@ impl ChangeSet<'_> {
     }
 
     /// Like [`ChangeSet::apply`], and deletes objects in the same revision.
-    pub(crate) async fn apply_and_delete(
-        &self,
-        client: &Client,
-        references: &[Value],
-    ) -> Result<Applied, RequestError> {
+    pub async fn apply_and_delete(&self, client: &Client, references: &[Value]) -> Result<Applied, RequestError> {
         self.send(client, references, "").await
     }
 

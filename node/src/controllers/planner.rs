@@ -10,6 +10,7 @@
 
 mod loops;
 mod startup;
+mod statistics;
 mod yielding;
 
 use std::num::NonZeroUsize;
@@ -22,9 +23,9 @@ use guideway_dataplane::DataPlane;
 use guideway_plan::diagnosis::{advice, explain};
 use guideway_plan::{NodeId, Plan};
 use guideway_resources::sealing::{Sealer, SealerError};
-use guideway_state::plan;
 use guideway_state::plan::Means;
 use guideway_state::state::Applied;
+use guideway_state::{State, plan};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinError;
@@ -73,6 +74,8 @@ pub(crate) struct Planner {
     /// The cluster level of the last plan.
     level: u32,
     previous: Option<Arc<Plan>>,
+    /// The state that `previous` was compiled from.
+    previous_state: Option<Arc<State>>,
     /// No endpoint of `previous` uses a management port.
     is_clear: bool,
     /// Threads for building tables. Cached, because the lookup reads several files.
@@ -109,6 +112,7 @@ impl Planner {
             is_outdated: false,
             level: 0,
             previous: None,
+            previous_state: None,
             is_clear: false,
             threads: available_parallelism().unwrap_or(NonZeroUsize::MIN),
         }
@@ -133,7 +137,9 @@ impl Planner {
         let is_outdated = self.take_outdated(applied.state.level(), &restrictions);
         let (consensus, own_verdicts) = (self.consensus.clone(), self.own_verdicts.borrow_and_update().clone());
         let loop_free = previous.clone().filter(|_| !self.loops.borrow().is_possible());
+        let previous_state = self.previous_state.replace(Arc::clone(&applied.state));
         let work = move || {
+            previous_state.inspect(|before| statistics::reset_created(&data_plane, before, &applied.state));
             let started = Instant::now();
             let yielder = Yielder::default();
             let means = Means {

@@ -5,8 +5,9 @@ use axum::http::{HeaderMap, Response, StatusCode};
 use guideway_expose::{APPLY_MANAGER, Error, KINDS, MANAGER, Plan, Spec};
 use guideway_resources::object::FieldValidation;
 use guideway_resources::validation::{Cause, CauseReason};
-use guideway_resources::{Kind, ObjectKey};
+use guideway_resources::{Kind, Object, ObjectKey};
 use guideway_state::State;
+use guideway_status::condition::enumerate;
 use serde_json::{Value, json};
 
 use super::{encode, own_objects, readable, status};
@@ -56,6 +57,7 @@ pub(super) async fn write(
             return Err(Status::already_exists(&target.resource, writer.name));
         }
         let plan = writer.plan(&state, &received, stored.clone()).await?;
+        check_address_pool(&state, &key, &plan).map_err(|cause| received.invalid(vec![cause]))?;
         let (change, warnings) = match writer.apply(&plan, &stored).await {
             Err(status) if status.is_conflict() && !status.is_field_conflict() => continue,
             result => result?.map_err(Status::collision)?,
@@ -113,6 +115,30 @@ pub(super) async fn delete(
     let service =
         encode(target, writer.name, &stored, status).unwrap_or_else(|| json!({"metadata": {"name": writer.name}}));
     Ok(respond(target, StatusCode::OK, service, &warnings))
+}
+
+/// Refuses to pick among address pools by their names: one may be public, and the other private.
+fn check_address_pool(state: &State, gateway: &ObjectKey, plan: &Plan) -> Result<(), Cause> {
+    let wanted = plan.objects.iter().find(|object| object["kind"] == "Gateway");
+    let takes_any = match (
+        wanted.and_then(|gateway| gateway["spec"]["addresses"].as_array()),
+        state.get(gateway),
+    ) {
+        (Some(addresses), Some(Object::Gateway(stored))) => addresses.is_empty() && !stored.spec.addresses.is_empty(),
+        (Some(addresses), _) => addresses.is_empty(),
+        (None, stored) => stored.is_none(),
+    };
+    match state.tied_address_pools(gateway) {
+        Some(pools) if takes_any => Err(Cause {
+            field: "spec.addresses".to_owned(),
+            reason: CauseReason::FieldValueRequired,
+            message: format!(
+                "is required, because the IPAddressPools {} have the same priority; name one of them, or give one a spec.priority",
+                enumerate(&pools, ", ")
+            ),
+        }),
+        _ => Ok(()),
+    }
 }
 
 /// A misspelt field is an error, because the service would lack its setting.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use guideway_resources::meta::Uid;
+use guideway_resources::meta::{Uid, UnixMillis};
 use guideway_resources::object::validate_update;
 use guideway_resources::sealing::{self, Sealer};
 use guideway_resources::validation::{Cause, CauseReason};
@@ -13,6 +13,9 @@ use guideway_state::history::{Action, ObjectChange, is_generated, is_recorded, o
 use guideway_state::{Command, State};
 use uuid::Uuid;
 
+use super::target_of;
+use crate::auth::authorization;
+use crate::catalog::Verb;
 use crate::http::status::Status;
 use crate::request::target::Target;
 use crate::resources::revisions::visibility::Visibility;
@@ -51,7 +54,7 @@ pub(super) fn plan(
     state: &State,
     (target, name): (&Target, &str),
     request: Request,
-    sealer: &dyn Sealer,
+    (sealer, now): (&dyn Sealer, UnixMillis),
 ) -> Result<Plan, Status> {
     let invalid = |message: String| {
         let cause = Cause {
@@ -102,6 +105,13 @@ pub(super) fn plan(
         let current = state.get(key).map(|object| decrypted_if_possible(object, sealer));
         if key.kind == Kind::Namespace && original.is_none() && keeps_objects(state, &key.name, &wanted) {
             plan.skip(key, "it contains objects that this rollback does not delete");
+        } else if matches!(&original, Some(Object::Ban(ban)) if current.is_some() || ban.has_expired(now)) {
+            plan.skip(key, "it has ended, or was created again");
+        } else if let Some(status) = original
+            .as_ref()
+            .and_then(|object| access_refusal(state, target, object))
+        {
+            plan.skip(key, status.message());
         } else {
             plan.restore(key, current.as_ref(), original);
         }
@@ -153,27 +163,15 @@ impl Plan {
         Ok(originals(changes.into_iter()))
     }
 
-    fn restore(&mut self, key: &ObjectKey, current: Option<&Object>, mut original: Option<Object>) {
+    fn restore(&mut self, key: &ObjectKey, current: Option<&Object>, original: Option<Object>) {
         if Action::between(current, original.as_ref()).is_none() {
             return;
         }
         if key.kind == Kind::ApiToken {
             return self.skip(key, "a rollback neither restores nor revokes tokens");
         }
-        if key.kind == Kind::OidcProvider && original.is_some() {
-            return self.skip(key, "a rollback does not restore OIDCProviders");
-        }
         if current.is_some_and(|current| !is_recorded(current)) {
             return self.skip(key, "it is now generated, or mirrored from Kubernetes");
-        }
-        if let Some(binding) = &mut original
-            && matches!(key.kind, Kind::RoleBinding | Kind::ClusterRoleBinding)
-        {
-            match current.and_then(|current| drop_removed_subjects(binding, current)) {
-                None => return self.skip(key, "a rollback does not restore removed role bindings"),
-                Some(0) => {}
-                Some(_) => self.skip(key, "a rollback does not restore its removed subjects"),
-            }
         }
         if let Some(change) = difference(key, current, original.as_ref()) {
             self.status.changes.push(change);
@@ -187,6 +185,28 @@ impl Plan {
     fn skip(&mut self, key: &ObjectKey, reason: &str) {
         self.status.skipped.push(format!("{key}: {reason}"));
     }
+}
+
+/// Why the caller may not restore an object that grants access. The rest of the rollback does not depend on it.
+fn access_refusal(state: &State, rollback: &Target, object: &Object) -> Option<Status> {
+    let (key, current) = (object.key(), state.get(&object.key()));
+    let grants_access = matches!(
+        key.kind,
+        Kind::RoleBinding | Kind::ClusterRoleBinding | Kind::OidcProvider
+    );
+    if !grants_access || Action::between(current, Some(object)).is_none() {
+        return None;
+    }
+    let target = target_of(rollback, &key);
+    let (verb, name) = if current.is_some() {
+        (Verb::Update, target.name())
+    } else {
+        (Verb::Create, "")
+    };
+    let allowed = authorization::check_in(state, &target, verb.as_str(), name);
+    allowed
+        .and_then(|()| authorization::check_grant(state, &target, object))
+        .err()
 }
 
 /// The commands that turn `current` into `original`. An object whose immutable fields differ is deleted and created
@@ -214,24 +234,6 @@ fn commands(current: Option<&Object>, original: Option<Object>) -> Vec<Command> 
             delete.into_iter().chain(create).collect()
         }
     }
-}
-
-/// Removes the subjects that the current binding no longer has, and counts them; `None` if it binds another role.
-fn drop_removed_subjects(original: &mut Object, current: &Object) -> Option<usize> {
-    let (subjects, kept) = match (original, current) {
-        (Object::RoleBinding(original), Object::RoleBinding(current)) if original.role_ref == current.role_ref => {
-            (&mut Arc::make_mut(original).subjects, &current.subjects)
-        }
-        (Object::ClusterRoleBinding(original), Object::ClusterRoleBinding(current))
-            if original.role_ref == current.role_ref =>
-        {
-            (&mut Arc::make_mut(original).subjects, &current.subjects)
-        }
-        _ => return None,
-    };
-    let count = subjects.len();
-    subjects.retain(|subject| kept.contains(subject));
-    Some(count - subjects.len())
 }
 
 /// Whether deleting a namespace would take objects with it that the rollback does not delete. Generated ones go with

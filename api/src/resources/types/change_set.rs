@@ -17,6 +17,7 @@ pub(crate) struct ChangeSetSpec {
     #[schemars(with = "Vec<RawObject>")]
     pub(crate) objects: Value,
     /// Objects to delete afterwards, in this order, at most 5000. Each needs apiVersion, kind and metadata.name, and must exist.
+    /// One that is also in `objects` is deleted first, and created anew. A service takes the policies, Drains and Bans with it that are only its own.
     #[schemars(with = "Vec<RawObject>")]
     pub(crate) deletions: Value,
     /// The cluster rolls the change back unless a Confirmation follows within this time, from 1s to 24h.
@@ -34,7 +35,7 @@ pub(crate) struct ChangeSetSpec {
 #[derive(Default, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ChangeSetStatus {
-    /// One result per manifest, in the same order, then one per deletion.
+    /// One result per manifest, in the same order, then one per deletion. The deletion of an object that is created anew precedes it.
     pub(crate) objects: Vec<AppliedObject>,
     /// The routes and addresses that the change stops.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]

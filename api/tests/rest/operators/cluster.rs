@@ -50,7 +50,10 @@ impl Cluster {
         let endpoints = [1, 2].map(|number| format!("{}:80", server(service, number)));
         let spec = json!({"ports": [1000 + service.len()], "endpoints": endpoints});
         let request = json!({"metadata": {"name": service}, "spec": spec});
-        let created = self.client.post(&format!("{NAMESPACE}/exposedservices"), &request).await;
+        let created = self
+            .client
+            .post(&format!("{NAMESPACE}/exposedservices"), &request)
+            .await;
         created.expect(201);
     }
 
@@ -91,7 +94,9 @@ impl Cluster {
             let service = SERVICES.into_iter().find(|name| *name == listener.name.gateway);
             let service = service.expect("a service");
             all.extend(settings(listener).map(|(setting, value)| ((service, setting), value)));
-            let bans = state.bans().filter(|ban| ban.spec.gateways.iter().any(|gateway| gateway.name == service));
+            let bans = state
+                .bans()
+                .filter(|ban| ban.spec.gateways.iter().any(|gateway| gateway.name == service));
             all.insert((service, Setting::Bans), bans.count().to_string());
         }
         all
@@ -99,7 +104,10 @@ impl Cluster {
 }
 
 fn settings(listener: &OpaqueListener) -> [(Setting, String); 9] {
-    let (guard, pool) = (&listener.settings.guard, &listener.route.as_ref().expect("a route").pool);
+    let (guard, pool) = (
+        &listener.settings.guard,
+        &listener.route.as_ref().expect("a route").pool,
+    );
     let endpoints = Vec::from_iter(pool.entries.iter().map(|entry| match entry {
         Entry::Endpoint {
             address,
@@ -115,11 +123,20 @@ fn settings(listener: &OpaqueListener) -> [(Setting, String); 9] {
         (Setting::Acl, format!("{:?}", guard.sources)),
         (Setting::ConnectionLimit, format!("{:?}", guard.connections)),
         (Setting::ClientLimit, format!("{:?}", guard.connections_per_client)),
-        (Setting::IdleTimeout, format!("{:?}", upstream.settings.tcp_idle_timeout)),
-        (Setting::ConnectTimeout, format!("{:?}", upstream.settings.connect_timeout)),
+        (
+            Setting::IdleTimeout,
+            format!("{:?}", upstream.settings.tcp_idle_timeout),
+        ),
+        (
+            Setting::ConnectTimeout,
+            format!("{:?}", upstream.settings.connect_timeout),
+        ),
         (Setting::ProxyProtocol, format!("{:?}", upstream.settings.proxy)),
         (Setting::Affinity, format!("{:?}", pool.affinity)),
-        (Setting::HealthCheck, format!("{:?}", upstream.check.as_ref().map(|check| &check.probe))),
+        (
+            Setting::HealthCheck,
+            format!("{:?}", upstream.check.as_ref().map(|check| &check.probe)),
+        ),
         (Setting::Endpoints, format!("{phases:?}")),
     ]
 }

@@ -47,7 +47,10 @@ pub(super) fn operations() -> impl Strategy<Value = Operation> {
     let (service, value) = (|| select(&SERVICES[..]), || 1..4u8);
     let policy = || {
         prop_oneof![
-            (select(&[Target::Gateway, Target::Listener][..]), select(&OF_CLIENTS[..])),
+            (
+                select(&[Target::Gateway, Target::Listener][..]),
+                select(&OF_CLIENTS[..])
+            ),
             (select(&[Target::Route, Target::Backend][..]), select(&OF_BACKENDS[..])),
         ]
     };
@@ -92,7 +95,10 @@ impl Operation {
                     _ => json!({"check": format!("http:/{value}")}),
                 };
                 let rival = policy_name(service, Target::Route, setting);
-                is_done(&client.patch("merge", &exposed(service), &json!({"spec": spec})).await, &rival)
+                is_done(
+                    &client.patch("merge", &exposed(service), &json!({"spec": spec})).await,
+                    &rival,
+                )
             }
             Operation::AddPolicy(service, target, setting, value) => {
                 let path = policy_path(service, target, setting);
@@ -102,15 +108,20 @@ impl Operation {
                 let response = client.send(hyper::Method::PATCH, &path, &patch, manifest).await;
                 is_done(&response, &format!("BackendTrafficPolicy default/{service}"))
             }
-            Operation::DeletePolicy(service, target, setting) => {
-                is_done(&client.delete(&policy_path(service, target, setting)).await, "not found")
-            }
+            Operation::DeletePolicy(service, target, setting) => is_done(
+                &client.delete(&policy_path(service, target, setting)).await,
+                "not found",
+            ),
             Operation::Drain(service, exists) => {
                 let port = if exists { 80 } else { 1000 + service.len() };
                 let endpoint = json!({"ip": server(service, 1), "port": port});
                 let drain = json!({"metadata": {"name": format!("{service}-{port}")}, "spec": {"target": {"endpoint": endpoint}}});
                 let response = client.post(&format!("{CLUSTER}/drains"), &drain).await;
-                assert!(exists || response.status == 422, "a Drain of no endpoint: {}", response.text);
+                assert!(
+                    exists || response.status == 422,
+                    "a Drain of no endpoint: {}",
+                    response.text
+                );
                 exists && is_done(&response, "already exists")
             }
             Operation::Ban(service) => {
@@ -132,7 +143,12 @@ impl Operation {
                 objects.retain(|key, _| ![Kind::Drain, Kind::Ban].contains(&key.kind));
                 let spec = json!({"objects": Vec::from_iter(objects.into_values()), "replace": true});
                 let set = json!({"metadata": {"name": "export"}, "spec": spec});
-                is_done(&client.post(&format!("{CLUSTER}/changesets?fieldManager=guideway"), &set).await, "no reason")
+                is_done(
+                    &client
+                        .post(&format!("{NAMESPACE}/changesets?fieldManager=guideway"), &set)
+                        .await,
+                    "no reason",
+                )
             }
         }
     }
@@ -140,7 +156,11 @@ impl Operation {
 
 #[track_caller]
 fn is_done(response: &Response, reason: &str) -> bool {
-    assert!(response.status.is_success() || response.text.contains(reason), "{}", response.text);
+    assert!(
+        response.status.is_success() || response.text.contains(reason),
+        "{}",
+        response.text
+    );
     response.status.is_success()
 }
 
@@ -173,7 +193,9 @@ fn policy(service: &str, target: Target, setting: Setting, value: u8) -> Value {
         Setting::ConnectTimeout => json!({"timeout": {"tcp": {"connectTimeout": format!("{value}s")}}}),
         Setting::ProxyProtocol => json!({"proxyProtocol": {"version": "V2"}}),
         Setting::Affinity => json!({"affinity": {"type": "ClientIP"}}),
-        Setting::HealthCheck => json!({"healthCheck": {"active": {"type": "HTTP", "http": {"path": format!("/primary/{value}")}}}}),
+        Setting::HealthCheck => {
+            json!({"healthCheck": {"active": {"type": "HTTP", "http": {"path": format!("/primary/{value}")}}}})
+        }
         Setting::Endpoints | Setting::Bans => panic!("no policy has {setting:?}"),
     };
     let gateway_api = "gateway.networking.k8s.io";

@@ -41,6 +41,13 @@ impl Series {
         }
     }
 
+    /// Forgets everything but the open sessions, whose ends are still to be counted.
+    pub(super) fn reset(&mut self) {
+        let active = self.totals.active;
+        *self = Series::default();
+        self.totals.active = active;
+    }
+
     /// Time since the last traffic; zero while sessions are open.
     pub(super) fn idle_ms(&self, now: UnixMillis) -> u64 {
         if self.active() > 0 {

@@ -188,6 +188,16 @@ impl<'a> Backend<'a> {
             if has_other_key || (key != "src" && !is_constant(key)) {
                 return Err(Problem::unsupported(rule.line, "this `stick` rule"));
             }
+            let any_section = |action| context.config.proxies().any(|other| sticks(&other, action, table));
+            if !sticks(proxy, "match", table) && any_section("match") {
+                let what = "a `stick store-request` whose table only other sections match";
+                return Err(Problem::unsupported(rule.line, what));
+            }
+            if !sticks(proxy, "match", table)
+                || !(sticks(proxy, "store-request", table) || any_section("store-request"))
+            {
+                continue;
+            }
             self.set_affinity(table);
             if key != "src" {
                 self.stick_to_one_server(rule.line)?;
@@ -370,6 +380,15 @@ pub(crate) fn stick_table<'a>(context: &Context<'a>, name: &str) -> Option<State
         .named("frontend backend listen", name)
         .iter()
         .find_map(|proxy| proxy.last("stick-table"))
+}
+
+/// Whether a section does `match` or `store-request` with a table. `stick on` does both, and either alone keeps no client on a server.
+fn sticks(proxy: &Proxy<'_>, action: &str, table: &str) -> bool {
+    let rules = proxy.all("stick");
+    let mut of_table = rules
+        .iter()
+        .filter(|rule| rule.after("table").unwrap_or(&proxy.section.name) == table);
+    of_table.any(|rule| rule.value() == "on" || rule.value() == action)
 }
 
 /// Whether a sample is the same for all clients of a service.

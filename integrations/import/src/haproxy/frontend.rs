@@ -57,6 +57,7 @@ pub(crate) fn translate<'a>(
             }
             let mut template = Listener {
                 address: bind.address,
+                has_ipv6: bind.has_ipv6,
                 port,
                 policy: policy(context, proxy, &router, bind, port)?,
                 ..Listener::default()

@@ -71,6 +71,7 @@ fn listener(
     let [is_udp, is_terminated, has_header] = ["udp", "ssl", "proxy_protocol"].map(|flag| listen.flags.contains(&flag));
     let mut listener = Listener {
         address: listen.address,
+        has_ipv6: listen.has_ipv6,
         port,
         protocol: if is_udp { Protocol::Udp } else { Protocol::Tcp },
         policy: access::policy(scope, listen.has_ipv6 || has_header, is_udp)?,

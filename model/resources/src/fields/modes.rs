@@ -43,21 +43,11 @@ pub fn backend_refusals(spec: &BackendTrafficPolicySpec) -> KernelRefusals {
 }
 
 /// The settings of a ClientTrafficPolicy that the kernel does not implement.
-pub fn client_refusals(spec: &ClientTrafficPolicySpec) -> KernelRefusals {
+pub(crate) fn client_refusals(spec: &ClientTrafficPolicySpec) -> KernelRefusals {
     // The ACL works in every mode, and may have 100 000 CIDRs.
     let without_acl = ClientTrafficPolicySpec {
-        target_refs: Vec::new(),
         authorization: None,
-        timeout: Clone::clone(&spec.timeout),
-        client: Clone::clone(&spec.client),
-        refusal_action: spec.refusal_action,
-        connection: spec.connection.clone(),
-        tcp_keepalive: spec.tcp_keepalive.clone(),
-        udp: Clone::clone(&spec.udp),
-        proxy_protocol: spec.proxy_protocol.clone(),
-        client_certificate: spec.client_certificate.clone(),
-        tls: spec.tls.clone(),
-        port_range: spec.port_range,
+        ..spec.clone()
     };
     refusals(settings::CLIENT_TRAFFIC_POLICY, &without_acl)
 }

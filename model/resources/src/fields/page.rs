@@ -3,6 +3,7 @@
 use serde_json::{Map, Value, json};
 
 use super::{Effect, Group, METADATA, entries, groups, join};
+use crate::inheritance::setting_names;
 use crate::kind::Kind;
 use crate::schema;
 
@@ -66,8 +67,20 @@ pub fn page() -> String {
             groups(kind),
             fields(kind).into_iter().filter(|field| !is_metadata(field)),
         );
+        page += &inherited_settings(kind);
     }
     page
+}
+
+fn inherited_settings(kind: Kind) -> String {
+    let names = Vec::from_iter(setting_names(kind).iter().map(|name| format!("`{name}`")));
+    if names.is_empty() {
+        return String::new();
+    }
+    format!(
+        "\nEach of these is one setting, which comes as a whole from the [most specific policy](../concepts/policies.md) that sets it: {}.\n",
+        names.join(", ")
+    )
 }
 
 fn section(title: &str, groups: &'static [Group], fields: impl Iterator<Item = Field>) -> String {

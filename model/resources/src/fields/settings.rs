@@ -4,6 +4,7 @@
 use serde_json::Value;
 
 use super::{Found, Modes, REQUIRED, Row, Transport, select, setting};
+use crate::level;
 
 const ALL: Modes = Modes::All;
 const PROXY_FOR_TCP: Modes = Modes::Proxy(Transport::Tcp);
@@ -155,6 +156,7 @@ pub(super) const HEALTH_CHECK: &[Row] = &[
 
 #[rustfmt::skip]
 pub(super) const CLIENT_TRAFFIC_POLICY: &[Row] = &[
+    setting("inherit", ALL, "true").since(level::INHERITANCE),
     setting("timeout.tcp.idleTimeout", ALL, "1h").noted(BY_PROTOCOL),
     setting("timeout.tcp.userTimeout", PROXY_FOR_TCP, "the kernel's").noted(BY_PROTOCOL),
     setting("timeout.tls.handshakeTimeout", FIRST_BYTES, "15s").noted(BY_PROTOCOL),
@@ -219,6 +221,7 @@ pub(super) const CLIENT_TRAFFIC_POLICY: &[Row] = &[
 
 #[rustfmt::skip]
 pub(super) const BACKEND_TRAFFIC_POLICY: &[Row] = &[
+    setting("inherit", ALL, "true").since(level::INHERITANCE),
     setting("timeout", ALL, "none").warns(|found| targets_only(found, "UDPRoute"), "has no effect on a UDPRoute"),
     setting("timeout.tcp.connectTimeout", ALL, "data.connect_timeout"),
     setting("timeout.tcp.retryTimeout", REPLIES_OF_TCP, "not at all"),

@@ -45,6 +45,9 @@ pub struct BackendTrafficPolicySpec {
     /// Routes, Services (or ports of them by `sectionName`) and Backends in the policy's namespace.
     #[schemars(length(min = 1, max = 16))]
     pub target_refs: Vec<PolicyTarget>,
+    /// Whether less specific policies supply the settings that this one lacks. Default true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub inherit: Option<bool>,
     /// Timeouts toward endpoints.
     #[serde(default, skip_serializing_if = "is_default")]
     pub timeout: BackendTimeout,
@@ -55,11 +58,11 @@ pub struct BackendTrafficPolicySpec {
     #[serde(default, skip_serializing_if = "is_default")]
     pub udp: BackendUdp,
     /// The load-balancing algorithm. Default: Maglev.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub load_balancer: BackendLoadBalancer,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub load_balancer: Option<BackendLoadBalancer>,
     /// Session affinity.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub affinity: BackendAffinity,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub affinity: Option<BackendAffinity>,
     /// Health checks of the endpoints; if absent, those of the Backend apply.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health_check: Option<HealthCheck>,
@@ -123,15 +126,15 @@ pub struct BackendUdp {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_timeout: Option<GatewayDuration>,
     /// Whether replies are expected.
-    #[serde(skip_serializing_if = "is_default")]
-    pub mode: UdpMode,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mode: Option<UdpMode>,
     /// The flow ends after this many replies (DNS: 1). Default: not limited.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub expected_replies: Option<u32>,
     /// Whether an endpoint is selected for each flow or for each datagram.
-    #[serde(skip_serializing_if = "is_default")]
-    pub balancing: UdpBalancing,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub balancing: Option<UdpBalancing>,
 }
 
 /// Whether replies are expected on UDP flows.
@@ -193,12 +196,26 @@ impl BackendTrafficPolicySpec {
                 && self.forwarding.mode != crate::settings::ForwardingMode::DirectReturn,
             udp: UdpSettings {
                 idle_timeout: length(&self.udp.idle_timeout),
-                one_way: self.udp.mode == UdpMode::OneWay,
+                one_way: self.udp.mode == Some(UdpMode::OneWay),
                 expected_replies: self.udp.expected_replies,
             },
             is_translated_by_endpoint: false,
             refusals: crate::settings::KernelRefusals::default(),
         }
+    }
+
+    /// Unsets the settings that have their default value, which overrides an inherited one.
+    pub fn unset_defaults(&mut self) {
+        self.load_balancer.take_if(|balancer| is_default(balancer));
+        self.affinity.take_if(|affinity| is_default(affinity));
+        self.udp.mode.take_if(|mode| is_default(mode));
+        self.udp.balancing.take_if(|balancing| is_default(balancing));
+    }
+
+    /// Rejects the settings that cannot work together.
+    pub(crate) fn check_combinations(&self, errors: &mut FieldErrors) {
+        self.check_balancing(errors);
+        self.check_quic(errors);
     }
 }
 
@@ -229,16 +246,17 @@ impl Rules for BackendTrafficPolicy {
         if let Some(keepalive) = &spec.tcp_keepalive {
             keepalive.check("spec.tcpKeepalive", errors);
         }
-        spec.affinity.check("spec.affinity", errors);
-        spec.check_balancing(errors);
-        spec.check_quic(errors);
+        if let Some(affinity) = &spec.affinity {
+            affinity.check("spec.affinity", errors);
+        }
+        spec.check_combinations(errors);
         if let Some(health) = &spec.health_check {
             health.check("spec.healthCheck", errors);
         }
         if let Some(breaker) = &spec.circuit_breaker {
             breaker.check("spec.circuitBreaker", errors);
         }
-        if spec.udp.mode == UdpMode::OneWay && spec.udp.expected_replies.is_some() {
+        if spec.udp.mode == Some(UdpMode::OneWay) && spec.udp.expected_replies.is_some() {
             errors.forbidden(
                 "spec.udp.expectedReplies",
                 "must not be set when mode is OneWay, which expects no reply",

@@ -52,18 +52,21 @@ pub struct ClientTrafficPolicySpec {
     /// Gateways and ListenerSets in the policy's namespace, or listeners of them by `sectionName`.
     #[schemars(length(min = 1, max = 16))]
     pub target_refs: Vec<PolicyTarget>,
+    /// Whether less specific policies supply the settings that this one lacks. Default true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub inherit: Option<bool>,
     /// Timeouts toward clients.
     #[serde(default, skip_serializing_if = "is_default")]
     pub timeout: ClientTimeout,
     /// Source address ACL; absent allows every client.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub authorization: Option<Authorization>,
-    /// What counts as one client for the limits of this policy.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub client: ClientIdentity,
-    /// How this policy refuses a client.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub refusal_action: RefusalAction,
+    pub authorization: Option<Arc<Authorization>>,
+    /// What counts as one client for the limits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client: Option<ClientIdentity>,
+    /// How a client is refused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refusal_action: Option<RefusalAction>,
     /// Connection and rate limits.
     #[serde(default, skip_serializing_if = "is_default")]
     pub connection: ClientConnection,
@@ -123,11 +126,11 @@ pub struct ClientTlsTimeout {
 impl ClientTrafficPolicySpec {
     /// Converts to the data plane's settings.
     pub fn settings(&self) -> ClientSettings {
-        self.settings_with(self.authorization.as_ref().map(Authorization::shared_filter))
+        self.settings_with(self.authorization.as_deref().map(Authorization::shared_filter))
     }
 
     /// Like `settings`, with a prebuilt source filter, which is expensive to build.
-    pub fn settings_with(&self, sources: Option<Arc<SourceFilter>>) -> ClientSettings {
+    pub(crate) fn settings_with(&self, sources: Option<Arc<SourceFilter>>) -> ClientSettings {
         let length = |span: &Option<GatewayDuration>| span.as_ref().map(GatewayDuration::length);
         ClientSettings {
             handshake_timeout: length(&self.timeout.tls.handshake_timeout),
@@ -152,10 +155,17 @@ impl ClientTrafficPolicySpec {
                 .map(|name| name.trim().trim_end_matches('.').to_owned()),
             // Whether it is in force depends on the other listeners.
             port_range: None,
+            is_ipv4_only: false,
             guard: self.guard(sources),
             accept_limits: self.connection.accept_limits.clone(),
             refusals: crate::settings::KernelRefusals::default(),
         }
+    }
+
+    /// Unsets the settings that have their default value, which overrides an inherited one.
+    pub fn unset_defaults(&mut self) {
+        self.client.take_if(|client| is_default(client));
+        self.refusal_action.take_if(|action| is_default(action));
     }
 
     fn guard(&self, sources: Option<Arc<SourceFilter>>) -> GuardSettings {
@@ -163,11 +173,11 @@ impl ClientTrafficPolicySpec {
         let rate = &self.connection.rate_limit;
         GuardSettings {
             sources,
-            refusal: match self.refusal_action {
+            refusal: match self.refusal_action.unwrap_or_default() {
                 RefusalAction::Reset => Refusal::Reset,
                 RefusalAction::Drop => Refusal::Drop,
             },
-            client: self.client.prefix(),
+            client: self.client.clone().unwrap_or_default().prefix(),
             connections: limit.value,
             connections_per_client: limit.per_client,
             connections_per_route: limit.per_route,

@@ -53,7 +53,7 @@ pub struct DrainSpec {
     /// What happens to UDP flows.
     #[serde(default)]
     pub udp: DrainUdp,
-    /// Drain even the last healthy endpoint of a route's backendRef, or the last live node.
+    /// Drain even the last healthy endpoint of a route's backendRef, the last live node, or a target that does not exist yet.
     #[serde(default, skip_serializing_if = "is_default")]
     pub force: bool,
 }

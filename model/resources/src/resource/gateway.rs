@@ -29,6 +29,17 @@ pub struct Gateway {
     pub status: GatewayStatus,
 }
 
+impl Gateway {
+    /// The annotation whose value lists, with commas, the listeners that serve no IPv6 clients on the nodes' own addresses.
+    pub const IPV4_ONLY: &str = "guideway.dev/ipv4-only";
+
+    /// Whether [`Gateway::IPV4_ONLY`] names a listener.
+    pub fn is_ipv4_only(&self, listener: &str) -> bool {
+        let names = self.metadata.annotations.get(Gateway::IPV4_ONLY);
+        names.is_some_and(|names| names.split(',').any(|name| name.trim() == listener))
+    }
+}
+
 /// `spec` of a Gateway.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

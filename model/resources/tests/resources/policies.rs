@@ -252,7 +252,7 @@ fn proxy_protocol_has_defaults_and_rules() {
 #[test]
 fn affinity_has_defaults() {
     let affinity = |fields: &str| match accept(Kind::BackendTrafficPolicy, &backend(fields)) {
-        Object::BackendTrafficPolicy(policy) => policy.spec.affinity.settings(),
+        Object::BackendTrafficPolicy(policy) => policy.spec.affinity.clone().unwrap_or_default().settings(),
         other => panic!("{other:?}"),
     };
     assert_eq!(affinity(""), Affinity::default());

@@ -85,9 +85,24 @@ fn attached(state: &State, owner: ObjectKey) -> impl Iterator<Item = ObjectKey> 
         .cloned()
 }
 
-fn targets(object: &Object) -> Vec<ObjectKey> {
+pub(super) fn targets(object: &Object) -> Vec<ObjectKey> {
     let targets = object.as_policy().into_iter().flat_map(|policy| policy.targets);
     targets
         .filter_map(|target| target_key(target, &object.meta().namespace))
         .collect()
+}
+
+/// The routes, Gateways and ListenerSets of `after` that `before` lacks, or has with another UID.
+pub fn created_between(before: &State, after: &State) -> BTreeSet<ObjectKey> {
+    let created = before
+        .objects()
+        .diff(after.objects())
+        .filter_map(|difference| match difference {
+            DiffItem::Add(_, new) => Some(new),
+            DiffItem::Update { old, new } if old.1.meta().uid != new.1.meta().uid => Some(new.1),
+            DiffItem::Update { .. } | DiffItem::Remove(..) => None,
+        });
+    let has_traffic =
+        |object: &&Object| object.as_route().is_some() || matches!(object.kind(), Kind::Gateway | Kind::ListenerSet);
+    created.filter(has_traffic).map(Object::key).collect()
 }

@@ -18,7 +18,7 @@ use guideway_status::view::StateView;
 
 use super::affected::affected_routes;
 use super::route::has_mode;
-use super::{Problem, frontends, removed_frontends, route_problems};
+use super::{Problem, frontends, leftovers, overrides, removed_frontends, route_problems};
 use crate::history::Frontend;
 use crate::state::State;
 
@@ -27,6 +27,8 @@ use crate::state::State;
 pub struct ChangeEffect {
     /// One sentence for each thing that it stops.
     pub losses: Vec<String>,
+    /// One sentence for each setting that is overridden, and for each older Drain, Ban or policy that applies to something new.
+    pub notes: Vec<String>,
     /// The frontends that it takes from routes which then show no problem themselves.
     pub removed: Vec<(ObjectKey, Frontend)>,
     /// The routes that must serve after it: the affected ones, except those that the configuration kept down before too.
@@ -42,6 +44,11 @@ impl ChangeEffect {
             effect.add_route(before, after, route);
         }
         effect.add_addresses(before, after, &affected);
+        effect.notes = [
+            overrides::between(before, after, &affected),
+            leftovers::met(before, after),
+        ]
+        .concat();
         effect
     }
 

@@ -107,6 +107,24 @@ fn of_changes(state: &State, now: UnixMillis) -> Vec<Located> {
         let (key, since) = (namespace(state, &input.namespace), last_written(state, &input));
         add(key, Some(input), Problem::degraded("UpdateIgnored", message), since);
     }
+    let kinds = [Kind::ClientTrafficPolicy, Kind::BackendTrafficPolicy].into_iter();
+    for object in kinds.flat_map(|kind| state.list(kind, None, None)) {
+        let ancestors = object
+            .as_policy()
+            .into_iter()
+            .flat_map(|policy| &policy.status.ancestors);
+        let mut conditions = ancestors.flat_map(|ancestor| &ancestor.conditions);
+        if let Some(conflict) = conditions.find(|condition| condition.reason == "Conflicted") {
+            let key = object.key();
+            let problem = Problem::degraded("Conflicted", format!("{key}: {}", conflict.message));
+            add(
+                namespace(state, &key.namespace),
+                Some(key),
+                problem,
+                Some(conflict.last_transition_time),
+            );
+        }
+    }
     for ban in state.bans().filter(|ban| !ban.has_expired(now)) {
         if let Some(cidr) = ban.spec.cidrs.iter().find(|cidr| cidr.network().parts().1 == 0) {
             let name = &ban.metadata.name;

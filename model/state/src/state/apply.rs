@@ -17,6 +17,7 @@ use guideway_status::wording;
 
 use super::batch::Batch;
 use super::generations::Generations;
+use super::policies::PolicyWrites;
 use super::reconcile::Events;
 use super::roles::{check_built_in_role, is_built_in_role};
 use super::{Cluster, State, subresources};
@@ -81,10 +82,14 @@ impl State {
             } => Some((author.clone(), *rollback_to)),
             _ => None,
         };
+        let policies = PolicyWrites::of(self, &proposal.command);
         let effect = match self.execute_and_reconcile(proposal.command, &mut batch) {
             Ok(effect) => effect,
             Err(refusal) => return Outcome::Refused(refusal),
         };
+        if let Some(Err(refusal)) = policies.map(|policies| policies.admit(self)) {
+            return Outcome::Refused(refusal);
+        }
         if let Some((author, rollback_to)) = authorship {
             self.record_revision(&batch, author, rollback_to);
         }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use guideway_compiler::record::names;
 use guideway_plan::node::NodeId;
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::meta::{Timestamp, Uid, UnixMillis};
 use guideway_resources::mirror::has_direct_return;
 use guideway_resources::name::Name;
@@ -18,7 +19,7 @@ use guideway_resources::resource::{
 use guideway_resources::srv::SrvGroup;
 use guideway_resources::validation::{Cause, CauseReason};
 use guideway_status::condition::enumerate;
-use guideway_status::drain::phase;
+use guideway_status::drain::{missing_target, phase};
 use guideway_status::endpoints::undrained;
 use guideway_status::index::DrainEffect;
 use guideway_status::view::StateView;
@@ -178,7 +179,7 @@ impl State {
         }
     }
 
-    /// Checks that a new or no longer forced Drain leaves each backendRef an endpoint and the cluster a node.
+    /// Checks that a new Drain has a target, and that a new or no longer forced one leaves each backendRef an endpoint and the cluster a node.
     pub(super) fn admit_drain(&self, object: &Object, stored: Option<&Object>) -> Result<(), Refusal> {
         let Object::Drain(drain) = object else { return Ok(()) };
         let was_forced = match stored {
@@ -188,7 +189,14 @@ impl State {
         if drain.spec.force || !was_forced {
             return Ok(());
         }
+        let checks_target = stored.is_none() && self.level >= level::DRAIN_TARGETS;
         let causes = match drain.spec.target.drained() {
+            Some(target) if checks_target && let Some(missing) = missing_target(self, target) => {
+                vec![cause(format!(
+                    "{missing}{}; correct the target, or set spec.force",
+                    self.other_ports(target)
+                ))]
+            }
             Some(Drained::Node(name)) => self.last_node(name).into_iter().collect(),
             _ => self.last_endpoints(drain),
         };
@@ -197,6 +205,27 @@ impl State {
         } else {
             let key = object.key();
             Err(Refusal::Invalid { key, causes })
+        }
+    }
+
+    /// Names the endpoints with the IP address of a missing one, since a listener's port is easily taken for a server's.
+    fn other_ports(&self, target: Drained<'_>) -> String {
+        let Drained::Endpoint(address) = target else {
+            return String::new();
+        };
+        let holders = self.index.holders_of_ip.of(&address.ip());
+        let endpoints = holders.flat_map(|key| match self.objects.get(key) {
+            Some(Object::Backend(backend)) => self.endpoints_of_backend(backend),
+            _ => Vec::new(),
+        });
+        let others = BTreeSet::from_iter(
+            endpoints
+                .map(|(other, _)| other)
+                .filter(|other| other.ip() == address.ip()),
+        );
+        match others.is_empty() {
+            true => String::new(),
+            false => format!(", only {}", enumerate(&Vec::from_iter(others), ", ")),
         }
     }
 
@@ -362,7 +391,7 @@ impl State {
     }
 
     /// The Services and Backends that list an endpoint. Linear in the objects that list its IP address.
-    pub(super) fn holders_of_endpoint(&self, address: SocketAddr) -> BTreeSet<ObjectKey> {
+    pub(crate) fn holders_of_endpoint(&self, address: SocketAddr) -> BTreeSet<ObjectKey> {
         let (ip, port) = (address.ip(), address.port());
         let mut holders = BTreeSet::new();
         for key in self.index.holders_of_ip.of(&ip) {

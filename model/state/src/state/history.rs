@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use guideway_resources::level;
+use guideway_resources::object::{Object, ObjectKey};
+
 use super::batch::Batch;
 use super::changes::json_bytes;
 use super::{State, subresources};
@@ -20,7 +23,7 @@ impl State {
     pub(super) fn record_revision(&mut self, batch: &Batch, author: Author, rollback_to: Option<u64>) {
         let changes = batch.originals().filter_map(|(key, before)| {
             let after = self.objects.get(key);
-            if !before.into_iter().chain(after).all(is_recorded) {
+            if !before.into_iter().chain(after).all(is_recorded) && !self.is_ban_of_deleted_gateway(batch, key) {
                 return None;
             }
             Some(ObjectChange {
@@ -53,6 +56,15 @@ impl State {
             revision.bytes = json_bytes(&revision);
         }
         self.history.push(Arc::new(revision));
+    }
+
+    /// Whether a batch has deleted a Ban together with one of its Gateways. Undoing that must not let the banned clients in.
+    pub(super) fn is_ban_of_deleted_gateway(&self, batch: &Batch, key: &ObjectKey) -> bool {
+        let is_deleted = |key: &ObjectKey| batch.original(key).is_some() && !self.objects.contains_key(key);
+        let Some(Object::Ban(ban)) = batch.original(key) else {
+            return false;
+        };
+        self.level >= level::BANS_OF_SERVICES && is_deleted(key) && ban.gateways().any(|gateway| is_deleted(&gateway))
     }
 }
 

@@ -20,15 +20,28 @@ use crate::command::Command;
 use crate::outcome::Refusal;
 
 impl State {
-    /// An object as the current level stores it. Binaries below level 8 do not keep an explicit `mode: Proxy`.
-    pub(super) fn at_level(&self, mut object: Object) -> Object {
-        if let Object::BackendTrafficPolicy(policy) = &mut object
-            && self.level < level::AUTO_FORWARDING
-            && policy.spec.forwarding.mode == ForwardingMode::Proxy
-        {
-            Arc::make_mut(policy).spec.forwarding.is_explicit = false;
+    /// An object as the current level stores it. Older binaries do not keep a setting that has its default value.
+    pub fn at_level(&self, mut object: Object) -> Object {
+        match &mut object {
+            _ if self.level >= level::INHERITANCE => {}
+            Object::ClientTrafficPolicy(policy) => Arc::make_mut(policy).spec.unset_defaults(),
+            Object::BackendTrafficPolicy(policy) => {
+                let spec = &mut Arc::make_mut(policy).spec;
+                spec.unset_defaults();
+                if self.level < level::AUTO_FORWARDING && spec.forwarding.mode == ForwardingMode::Proxy {
+                    spec.forwarding.is_explicit = false;
+                }
+            }
+            _ => {}
         }
         object
+    }
+
+    /// A copy whose objects are judged by the rules of another level. Their status is not derived again.
+    pub(crate) fn with_level(&self, level: u32) -> State {
+        let mut copy = self.clone();
+        copy.level = level;
+        copy
     }
 
     /// Checks that a command may enter the log at the current level.

@@ -9,15 +9,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use guideway_plan::node::{BindAddress, Protocol, SocketKey};
+use guideway_resources::inheritance::PORT_RANGE;
 use guideway_resources::kind::Kind;
 use guideway_resources::level;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::settings::{ForwardingMode, PortRange};
 use guideway_status::backend_traffic;
+use guideway_status::client_traffic;
 use guideway_status::host::HostKey;
 use guideway_status::index::{AttachPoint, Claim, Rejection, target_key};
 use guideway_status::owner::Owner;
-use guideway_status::policy::winner;
 use guideway_status::view::StateView;
 
 use super::State;
@@ -81,8 +82,10 @@ impl State {
             policy.spec.target_refs.iter().filter_map(move |target| {
                 let owner = target_key(target, &policy.metadata.namespace)?;
                 let listener = target.section_name.clone()?;
-                let oldest = winner(self, Kind::ClientTrafficPolicy, &owner, Some(&listener))?;
-                (oldest.meta().name == policy.metadata.name).then_some((AttachPoint { owner, listener }, range))
+                let source = client_traffic::of_listener(self, &owner, &listener)
+                    .merged()?
+                    .source(PORT_RANGE)?;
+                (source.metadata.name == policy.metadata.name).then_some((AttachPoint { owner, listener }, range))
             })
         })
     }

@@ -304,7 +304,7 @@ impl Context<'_> {
         let is_unused = keys.iter().all(is_stream) && keys.iter().any(|key| key.kind == Kind::TlsRoute);
         let fields = [
             ("udp", spec.udp != Default::default()),
-            ("affinity.type QUIC", spec.affinity.quic_settings().is_some()),
+            ("affinity.type QUIC", spec.quic_settings().is_some()),
         ];
         let unused = fields.into_iter().filter(|(_, is_set)| *is_set && is_unused);
         unused

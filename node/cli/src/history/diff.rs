@@ -32,22 +32,34 @@ pub(crate) struct DiffArgs {
     filenames: Vec<PathBuf>,
     #[command(flatten)]
     scope: apply::ScopeArgs,
+    /// Exit with 8 if there is a difference
+    #[arg(long)]
+    exit_code: bool,
 }
 
 pub(super) async fn execute(args: &DiffArgs) -> Result<(), Failure> {
     let client = Client::new(access(&args.server)?, REQUEST_TIMEOUT);
-    if args.filenames.is_empty() {
-        return print(&of_revisions(&client, args).await?);
+    let (diff, warnings) = match args.filenames.is_empty() {
+        true => (of_revisions(&client, args).await?, Vec::new()),
+        false => of_files(&client, args).await?,
+    };
+    print(&diff)?;
+    client::warn(&warnings);
+    match args.exit_code && !diff.is_empty() {
+        true => Err(Failure::Differences),
+        false => Ok(()),
     }
-    let sent = apply::preview(&client, &args.filenames, &args.scope).await?;
-    let mut diff = of_results(&client, &sent.status["objects"]).await?;
+}
+
+/// Returns the diff and the warnings of the dry run.
+async fn of_files(client: &Client, args: &DiffArgs) -> Result<(String, Vec<String>), Failure> {
+    let sent = apply::preview(client, &args.filenames, &args.scope).await?;
+    let mut diff = of_results(client, &sent.status["objects"]).await?;
     for object in sent.pruned {
         let name = object_name(&object["kind"], &object["metadata"]);
         diff += &unified(&name, comparable_manifests(Some(object), None).0.as_ref(), None);
     }
-    print(&diff)?;
-    client::warn(&sent.warnings);
-    Ok(())
+    Ok((diff, sent.warnings))
 }
 
 async fn of_revisions(client: &Client, args: &DiffArgs) -> Result<String, HistoryError> {

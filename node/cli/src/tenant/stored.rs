@@ -34,10 +34,11 @@ pub(super) async fn quota(client: &Client, args: &CreateArgs) -> Result<Value, R
     Ok(quota)
 }
 
-pub(super) async fn binding(client: &Client, args: &CreateArgs) -> Result<Value, RequestError> {
+/// Also returns whether the stored one has another role, which cannot be changed in place.
+pub(super) async fn binding(client: &Client, args: &CreateArgs) -> Result<(Value, bool), RequestError> {
     let mut binding = args.binding();
     let Some(stored) = find(client, &binding).await? else {
-        return Ok(binding);
+        return Ok((binding, false));
     };
     if args.keeps(Setting::Role) {
         binding["roleRef"] = stored["roleRef"].clone();
@@ -56,7 +57,8 @@ pub(super) async fn binding(client: &Client, args: &CreateArgs) -> Result<Value,
         }
     }
     binding["subjects"] = subjects.into();
-    Ok(binding)
+    let has_other_role = binding["roleRef"] != stored["roleRef"];
+    Ok((binding, has_other_role))
 }
 
 impl CreateArgs {

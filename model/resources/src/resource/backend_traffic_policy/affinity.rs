@@ -120,13 +120,6 @@ impl BackendAffinity {
         }
     }
 
-    /// The data plane's settings, if the type is QUIC.
-    pub fn quic_settings(&self) -> Option<QuicSettings> {
-        (self.affinity_type == AffinityType::QUIC).then(|| QuicSettings {
-            server_id_length: self.quic.as_ref().and_then(|quic| quic.server_id_length),
-        })
-    }
-
     pub(super) fn check(&self, path: &str, errors: &mut FieldErrors) {
         if self.quic.is_some() && self.affinity_type != AffinityType::QUIC {
             errors.forbidden(format!("{path}.quic"), "must only be set when type is QUIC");
@@ -162,9 +155,22 @@ impl BackendAffinity {
 }
 
 impl BackendTrafficPolicySpec {
+    pub(super) fn affinity_type(&self) -> AffinityType {
+        let affinity = self.affinity.as_ref();
+        affinity.map(|affinity| affinity.affinity_type).unwrap_or_default()
+    }
+
+    /// The data plane's settings, if the affinity is of type QUIC.
+    pub fn quic_settings(&self) -> Option<QuicSettings> {
+        let affinity = self.affinity.as_ref()?;
+        (affinity.affinity_type == AffinityType::QUIC).then(|| QuicSettings {
+            server_id_length: affinity.quic.as_ref().and_then(|quic| quic.server_id_length),
+        })
+    }
+
     /// Rejects the settings that cannot work with QUIC affinity.
     pub(super) fn check_quic(&self, errors: &mut FieldErrors) {
-        if self.affinity.affinity_type != AffinityType::QUIC {
+        if self.affinity_type() != AffinityType::QUIC {
             return;
         }
         for (is_broken, path, rule) in [
@@ -174,7 +180,7 @@ impl BackendTrafficPolicySpec {
                 "must be Proxy, NAT or Auto with QUIC affinity, because connection IDs are learned from replies",
             ),
             (
-                self.udp.mode == UdpMode::OneWay,
+                self.udp.mode == Some(UdpMode::OneWay),
                 "spec.udp.mode",
                 "must not be OneWay with QUIC affinity, because QUIC servers reply",
             ),

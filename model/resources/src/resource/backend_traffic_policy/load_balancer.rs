@@ -46,35 +46,40 @@ pub enum UdpBalancing {
 impl BackendTrafficPolicySpec {
     /// The algorithm that selects endpoints.
     pub fn algorithm(&self) -> Algorithm {
-        match self.load_balancer.load_balancer_type {
+        match self.load_balancer.clone().unwrap_or_default().load_balancer_type {
             LoadBalancerType::Maglev => Algorithm::Maglev,
             LoadBalancerType::LeastConnections => Algorithm::LeastConnections,
             LoadBalancerType::RoundRobin => Algorithm::RoundRobin,
         }
     }
 
+    /// Whose sessions the algorithm counts.
+    pub fn balancing_scope(&self) -> LimitScope {
+        self.load_balancer.clone().unwrap_or_default().scope
+    }
+
     /// The name of the affinity group that the targeted routes are in.
     pub fn affinity_group(&self) -> Option<&str> {
-        self.affinity.client_ip.as_ref()?.group.as_deref()
+        self.affinity.as_ref()?.client_ip.as_ref()?.group.as_deref()
     }
 
     pub(super) fn check_balancing(&self, errors: &mut FieldErrors) {
-        if self.load_balancer.scope == LimitScope::Cluster && self.algorithm() != Algorithm::LeastConnections {
+        if self.balancing_scope() == LimitScope::Cluster && self.algorithm() != Algorithm::LeastConnections {
             errors.forbidden(
                 "spec.loadBalancer.scope",
                 "must only be Cluster with an algorithm that counts sessions: set spec.loadBalancer.type to LeastConnections",
             );
         }
-        if self.udp.balancing == UdpBalancing::PerFlow {
+        if self.udp.balancing != Some(UdpBalancing::PerDatagram) {
             return;
         }
         for (is_broken, rule) in [
             (
-                self.udp.mode != UdpMode::OneWay,
+                self.udp.mode != Some(UdpMode::OneWay),
                 "must only be PerDatagram when no replies are expected: set spec.udp.mode to OneWay",
             ),
             (
-                self.affinity.affinity_type == AffinityType::ClientIP,
+                self.affinity_type() == AffinityType::ClientIP,
                 "must not be PerDatagram with ClientIP affinity, which keeps a client on one endpoint: remove spec.affinity",
             ),
             (

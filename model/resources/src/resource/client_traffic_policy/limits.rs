@@ -160,7 +160,7 @@ impl ConnectionRate {
 }
 
 impl ClientConnection {
-    pub(super) fn cluster_guard(&self) -> ClusterGuard {
+    pub(crate) fn cluster_guard(&self) -> ClusterGuard {
         let limit = Some(&self.connection_limit).filter(|limit| limit.scope == LimitScope::Cluster);
         let rate = Some(&self.rate_limit).filter(|rate| rate.scope == LimitScope::Cluster);
         ClusterGuard {

@@ -222,6 +222,15 @@ impl State {
         check_sharing(pool, address, &user.namespace, &self.namespaces_of_address(address))
     }
 
+    /// The names of the pools that a Gateway without addresses could take from, if there are several and no priority decides.
+    pub fn tied_address_pools(&self, gateway: &ObjectKey) -> Option<Vec<&str>> {
+        let pools = self.candidate_pools(gateway, None).ok()?;
+        let first = pools
+            .iter()
+            .take_while(|pool| pool.spec.priority == pools[0].spec.priority);
+        Some(Vec::from_iter(first.map(|pool| pool.metadata.name.as_str()))).filter(|names| names.len() > 1)
+    }
+
     /// The named pool, or those with `autoAssign` that admit the user, by priority.
     pub(super) fn candidate_pools(
         &self,

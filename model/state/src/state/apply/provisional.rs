@@ -57,11 +57,12 @@ impl State {
                     "its change in revision {number} awaits confirmation; first run `guideway confirm {number}` or `guideway \
                      rollback --only {number}`"
                 ),
+                None if next.is_ban_of_deleted_gateway(batch, key) => continue,
                 None if key.kind == Kind::OidcProvider && action != Action::Created => {
-                    "a rollback does not restore OIDCProviders; change it without confirmWithin".to_owned()
+                    "an automatic rollback does not restore OIDCProviders; change it without confirmWithin".to_owned()
                 }
                 None if key.kind == Kind::Ban || (grants_access && action != Action::Created) => {
-                    "a rollback does not restore Bans, tokens or role bindings; change it without confirmWithin"
+                    "an automatic rollback does not restore Bans, tokens or role bindings; change it without confirmWithin"
                         .to_owned()
                 }
                 None if key.kind == Kind::Rebalance => {
@@ -126,6 +127,7 @@ impl State {
         let commands = match (self.get(&key), change.before.clone()) {
             // A rollback never replaces a certificate from ACME with an older one.
             (Some(current), _) if current.is_acme_secret() => return Ok(()),
+            (current, Some(Object::Ban(ban))) if current.is_some() || ban.has_expired(self.time) => return Ok(()),
             (Some(current), Some(object)) if validate_update(current, &object).is_empty() => vec![Command::Replace {
                 object,
                 part: Part::Main,
