@@ -179,7 +179,7 @@ const LAYERS: [(&str, &str); 9] = [
     (
         "model/resources",
         "level srv network pem quantity validation format kind settings meta probe quota resource duration object \
-         certificate sealing name schema fields generated decode mirror",
+         certificate sealing name inheritance schema fields generated decode mirror",
     ),
     (
         "model/plan",

@@ -1,6 +1,7 @@
 //! Promise: the examples in the help texts cover a week's routine, and an export rebuilds the cluster.
 
 mod objects;
+mod policies;
 mod prune;
 mod teams;
 

@@ -12,12 +12,15 @@ const DRAINS: &str = "/apis/guideway.dev/v1alpha1/drains";
 async fn drain_is_stored_listed_and_validated() {
     let server = Server::start().await;
     let client = Client::new(server.address);
-    let drain = json!({
+    let mut drain = json!({
         "apiVersion": "guideway.dev/v1alpha1",
         "kind": "Drain",
         "metadata": { "name": "one" },
         "spec": { "target": { "endpoint": { "ip": "2001:db8::1", "port": 80 } }, "deadline": "10m" },
     });
+    let missing = client.post(DRAINS, &drain).await.expect(422);
+    assert_eq!(missing["details"]["causes"][0]["field"], "spec.target");
+    drain["spec"]["force"] = json!(true);
     let created = client.post(DRAINS, &drain).await.expect(201);
     assert_eq!(created["spec"]["atDeadline"], "Keep");
     let accept = [("accept", "application/json;as=Table;v=v1;g=meta.k8s.io")];

@@ -135,3 +135,52 @@ async fn a_refused_request_writes_nothing() {
     }
     assert_eq!(cluster.state().revision(), before);
 }
+
+#[tokio::test]
+async fn a_service_needs_an_address_unless_priorities_choose_a_pool() {
+    let server = Server::start().await;
+    let client = Client::new(server.address);
+    let pools = "/apis/guideway.dev/v1alpha1/ipaddresspools";
+    for (name, addresses) in [("private", "10.9.0.0/29"), ("public", "192.0.2.0/29")] {
+        let pool = json!({"metadata": {"name": name}, "spec": {"addresses": [addresses], "announce": "None"}});
+        client.post(pools, &pool).await.expect(201);
+    }
+    let spec = json!({"ports": [80], "endpoints": ["10.0.0.1"]});
+    let refused = patch(&client, "db", spec.clone()).await.expect(422);
+    assert!(
+        refused["message"]
+            .as_str()
+            .is_some_and(|text| text.contains("private") && text.contains("public")),
+        "{refused}"
+    );
+
+    patch(
+        &client,
+        "web",
+        json!({"ports": [80], "endpoints": ["10.0.0.1"], "addresses": ["public"]}),
+    )
+    .await
+    .expect(201);
+    let first = json!({"spec": {"priority": 1}});
+    client
+        .patch("merge", &format!("{pools}/private"), &first)
+        .await
+        .expect(200);
+    patch(&client, "db", spec).await.expect(201);
+    let gateway = client
+        .get(&format!("{}/db", super::manifests::GATEWAYS))
+        .await
+        .expect(200);
+    assert!(
+        gateway["status"]["addresses"][0]["value"]
+            .as_str()
+            .is_some_and(|ip| ip.starts_with("10.9.0.")),
+        "{gateway}"
+    );
+
+    client
+        .patch("merge", &format!("{pools}/public"), &first)
+        .await
+        .expect(200);
+    patch(&client, "db", json!({"idleTimeout": "1m"})).await.expect(200);
+}

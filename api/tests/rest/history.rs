@@ -269,7 +269,7 @@ async fn history_and_rollback_respect_rbac() {
 }
 
 #[tokio::test]
-async fn revoked_access_stays_revoked() {
+async fn role_bindings_are_restored_and_tokens_are_not() {
     let (server, root) = start().await;
     let (token, jane) = sign_in(&server, "jane");
     apply(
@@ -295,12 +295,38 @@ async fn revoked_access_stays_revoked() {
     .await;
 
     let done = rollback(&root, json!({"toRevision": 2})).await.expect(201);
-    assert_eq!(done["status"]["skipped"].as_array().map(Vec::len), Some(3), "{done}");
+    assert_eq!(done["status"]["skipped"].as_array().map(Vec::len), Some(1), "{done}");
     jane.get(REVISIONS).await.expect(401);
     let left = root.get(BINDINGS).await.expect(200)["items"].clone();
-    assert_eq!(left.as_array().map(Vec::len), Some(1), "{left}");
-    assert_eq!(left[0]["subjects"].as_array().map(Vec::len), Some(1), "{left}");
-    assert_eq!(left[0]["subjects"][0]["name"], "ann");
+    let subjects = left
+        .as_array()
+        .expect("a list")
+        .iter()
+        .flat_map(|one| one["subjects"].as_array().expect("subjects"));
+    assert_eq!(Vec::from_iter(subjects.map(|one| &one["name"])), ["jane", "ann", "bob"]);
+}
+
+#[tokio::test]
+async fn a_rollback_grants_no_role_that_its_caller_lacks() {
+    let (server, root) = start().await;
+    let (_, jane) = sign_in(&server, "jane");
+    apply(&root, "shop", &[binding("own", "admin", &["jane"])]).await;
+    apply(
+        &root,
+        "shop",
+        &[
+            binding("all", "cluster-admin", &["jane"]),
+            binding("team", "view", &["ann"]),
+        ],
+    )
+    .await;
+    root.delete(&format!("{BINDINGS}/all")).await.expect(200);
+    root.delete(&format!("{BINDINGS}/team")).await.expect(200);
+    let before = numbers(&root, "").await[2];
+    let done = rollback(&jane, json!({ "toRevision": before })).await.expect(201);
+    assert_eq!(done["status"]["skipped"].as_array().map(Vec::len), Some(1), "{done}");
+    root.get(&format!("{BINDINGS}/all")).await.expect(404);
+    root.get(&format!("{BINDINGS}/team")).await.expect(200);
 }
 
 #[tokio::test]

@@ -40,6 +40,7 @@ const ROWS: &[Row] = &[
     row("customresourcedefinitions.apiextensions.k8s.io", "*", ""),
     row("events", "caevo", ""),
     row("exposedservices.guideway.dev", "caevo", "cae"),
+    row("effectivepolicies.guideway.dev", "caevo", ""),
     row("problems.guideway.dev", "caevo", ""),
     row("endpointslices.discovery.k8s.io", "caevo", "cae"),
     row("gatewayclasses.gateway.networking.k8s.io", "caevo", "c"),

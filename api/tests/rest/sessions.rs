@@ -436,3 +436,33 @@ async fn create_returns_405() {
     let (_server, client) = start().await;
     client.post(DEFAULT, &serde_json::json!({})).await.expect(405);
 }
+
+#[tokio::test]
+async fn a_filter_that_would_be_ignored_closes_nothing() {
+    let (_server, client, _) = with_four().await;
+    let before = names(&client.get(ALL).await.expect(200));
+    for (query, advice) in [
+        ("client=203.0.113.7", "use clientCIDR"),
+        ("clientcidr=203.0.113.7", "use clientCIDR"),
+        ("route=default/db", "use fieldSelector=spec.route"),
+        ("dry-run=All", "use dryRun"),
+        ("clientCIDR=", "is empty"),
+        ("fieldSelector=", "is empty"),
+        ("dryRun=", "is empty"),
+        ("clientCIDR=10.0.0.0/8&clientCIDR=10.1.0.1", "given twice"),
+    ] {
+        let refused = client.delete(&format!("{DEFAULT}?{query}")).await.expect(400);
+        assert!(
+            refused["message"].as_str().is_some_and(|text| text.contains(advice)),
+            "{query}: {refused}"
+        );
+    }
+    let json = [("content-type", "application/json")];
+    client
+        .send(Method::DELETE, DEFAULT, &json, r#"{"clientCIDR": "203.0.113.7"}"#)
+        .await
+        .expect(400);
+    assert_eq!(names(&client.get(ALL).await.expect(200)), before);
+    let kubectl = "dryRun=All&gracePeriodSeconds=0&propagationPolicy=Background&timeout=30s&pretty=true";
+    client.delete(&format!("{DEFAULT}?{kubectl}")).await.expect(200);
+}

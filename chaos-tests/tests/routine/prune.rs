@@ -64,6 +64,10 @@ fn prune_deletes_only_what_the_files_lack() {
         .expect_err("no input");
     assert!(refusal.contains("no objects found"), "{refusal}");
     shell.run("sed -i '/^  healthCheck:/,+1d' git/services/db.yaml");
+    let unscoped = shell.try_run("guideway apply -f git --prune").expect_err("no scope");
+    assert!(unscoped.contains("--namespace <NAMESPACE>|--all"), "{unscoped}");
+    let exit_code = || shell.run("guideway diff -f git --prune --all --exit-code &>/dev/null && echo 0 || echo $?");
+    assert_eq!(exit_code().trim(), "8");
     let diff = shell.run("guideway diff -f git --prune --all");
     assert!(
         ["--- Gateway default/old", "-  healthCheck:"]
@@ -73,6 +77,7 @@ fn prune_deletes_only_what_the_files_lack() {
     );
     let applied = shell.run("guideway apply -f git --prune --all --wait");
     assert_eq!(applied.matches(" deleted").count(), 6, "{applied}");
+    assert_eq!(exit_code().trim(), "0");
     assert_eq!(
         shell.run("guideway export -n default"),
         shell.run("cat git/services/db.yaml")

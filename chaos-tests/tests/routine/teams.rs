@@ -89,3 +89,14 @@ fn a_service_that_shares_its_address_returns_with_a_rollback_or_its_export() {
         }
     }
 }
+
+#[test]
+fn a_tenant_gets_another_role_and_keeps_its_users() {
+    let cluster = Cluster::start_single();
+    let shell = Shell::new(&cluster, cluster.directory());
+    shell.run("guideway tenant create shop --role view --user team; guideway tenant create shop --role edit");
+    let bindings =
+        shell.run("guideway get rolebindings -n shop -o yaml | grep -E '^ +name: \"?(view|edit|team)' | xargs");
+    assert_eq!(bindings.matches("name:").count(), 2, "{bindings}");
+    assert!(bindings.contains("edit") && bindings.contains("team"), "{bindings}");
+}

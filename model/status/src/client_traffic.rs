@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use guideway_resources::inheritance::CLIENT_CERTIFICATE;
 use guideway_resources::kind::Kind;
-use guideway_resources::object::{Object, ObjectKey};
+use guideway_resources::object::ObjectKey;
 use guideway_resources::resource::{AnyPolicy, ClientTrafficPolicy, PolicyStatus, PolicyTarget};
 use guideway_resources::sealing::Sealer;
 use guideway_resources::settings::ClientTrust;

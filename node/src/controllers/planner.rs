@@ -152,9 +152,7 @@ impl Planner {
                 means,
                 &sealing,
             ));
-            metrics.plan_compile_seconds.record(started.elapsed());
-            metrics.listeners_refused(applied.state.listeners_beyond());
-            metrics.history(applied.state.history());
+            record_compilation(&metrics, &applied.state, started);
             // Most state changes, including pins, leave the plan unchanged. Skip those: applying a plan scans every
             // session.
             if previous.as_ref() == Some(&plan) && !is_outdated {
@@ -305,6 +303,12 @@ impl Sealer for ReportedSealing {
             tracing::error!(secret, %problem, "failed to decrypt Secret; this node rejects traffic that needs it");
         })
     }
+}
+
+fn record_compilation(metrics: &NodeMetrics, state: &State, started: Instant) {
+    metrics.plan_compile_seconds.record(started.elapsed());
+    metrics.listeners_refused(state.listeners_beyond());
+    metrics.history(state.history());
 }
 
 /// Gauges are floats; generations stay below 2^53 for longer than a cluster lives.

@@ -44,6 +44,7 @@ export const resources = {
   routeReview: own("RouteReview", "routereviews"),
   changeSet: own("ChangeSet", "changesets"),
   exposedService: own("ExposedService", "exposedservices"),
+  effectivePolicy: own("EffectivePolicy", "effectivepolicies"),
   problem: own("Problem", "problems"),
   revision: own("Revision", "revisions", false),
   rollback: own("Rollback", "rollbacks", false),
@@ -84,7 +85,7 @@ export const resources = {
 } as const satisfies Record<string, Resource>;
 
 /** Kinds that can be applied and deleted. */
-const computed = new Set(["Node", "Session", "SessionGroup", "Pool", "PoolReview", "RouteReview", "ChangeSet", "Revision", "Rollback", "RolloutReview", "Confirmation", "Switchover", "Pin", "Event", "EndpointHealth", "AuditRecord", "ClosedSession", "TrafficStats", "Certificate", "ExposedService", "Problem"]);
+const computed = new Set(["Node", "Session", "SessionGroup", "Pool", "PoolReview", "RouteReview", "ChangeSet", "Revision", "Rollback", "RolloutReview", "Confirmation", "Switchover", "Pin", "Event", "EndpointHealth", "AuditRecord", "ClosedSession", "TrafficStats", "Certificate", "ExposedService", "EffectivePolicy", "Problem"]);
 
 export const apiVersion = (resource: Resource): string =>
   resource.group === "" ? resource.version : `${resource.group}/${resource.version}`;

@@ -14,6 +14,7 @@ export type AuditRecord = Schemas["dev.guideway.v1alpha1.AuditRecord"];
 export type Revision = Schemas["dev.guideway.v1alpha1.Revision"];
 export type ChangeSet = Schemas["dev.guideway.v1alpha1.ChangeSet"];
 export type ExposedService = Schemas["dev.guideway.v1alpha1.ExposedService"];
+export type EffectivePolicy = Schemas["dev.guideway.v1alpha1.EffectivePolicy"];
 export type Problem = Schemas["dev.guideway.v1alpha1.Problem"];
 export type RolloutReview = Schemas["dev.guideway.v1alpha1.RolloutReview"];
 export type Rollback = Schemas["dev.guideway.v1alpha1.Rollback"];

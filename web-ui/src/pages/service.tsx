@@ -13,6 +13,7 @@ import { ServiceClients } from "../parts/service-clients";
 import { ServiceDiagram } from "../parts/service-diagram";
 import { ServiceEndpoints } from "../parts/service-endpoints";
 import { Reasons, ServingBadges } from "../parts/serving";
+import { SettingsInForce } from "../parts/settings-in-force";
 import { SurvivalBadge, SurvivalReason } from "../parts/survival";
 import { TrafficCharts } from "../parts/traffic";
 import { EXPOSE_LABEL } from "../state/expose-form";
@@ -102,6 +103,7 @@ function Details({ service }: { service: Service }) {
       )}
       {rebalance && <RebalancePanel rebalance={rebalance} route={service.name} />}
       <ServiceBackends service={service} />
+      <SettingsInForce target={{ kind: resource.kind, namespace, name }} />
       {traffic.stats && <TrafficCharts route={traffic.stats} />}
       <div className="grid-2 start">
         <ServiceClients service={service} />

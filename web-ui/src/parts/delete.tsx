@@ -29,7 +29,7 @@ export function DeleteService({ name, namespace }: { name: string; namespace: st
           command={onObject("delete", resources.exposedService.plural, name, namespace)}
           onClose={() => setOpen(false)}
         >
-          <p>This deletes its routes, its Gateway, its Backend and its policy in one change.</p>
+          <p>This deletes its routes, its Gateway and its Backend in one change, with the policies, Drains and Bans that apply only to them.</p>
           <ConfirmWithin value={confirmWithin} onChange={setConfirmWithin} />
         </ActionDialog>
       )}

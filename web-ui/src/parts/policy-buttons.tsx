@@ -2,13 +2,15 @@
 import { useState } from "react";
 import { resources } from "../api/resources";
 import type { Thing } from "../api/types";
+import { useEffectivePolicy } from "../state/effective-policy";
 import { useNamespace, useObjects } from "../state/objects";
 import { FORMS, type FormName } from "../state/policy-forms";
-import { type Configured, describe, editOf, targetsOf } from "../state/policy-targets";
+import { type Configured, describe, editOf, edits, targetsOf } from "../state/policy-targets";
 import { useMay } from "../state/rights";
 import { Empty, Fault, Loading } from "./basics";
 import { Dialog } from "./dialog";
 import { PolicyEditor } from "./policy-editor";
+import { SettingsTable } from "./settings-in-force";
 
 /** `within` is a Gateway or a route; without it, a form offers every target. */
 export function PolicyButtons({ forms, within }: { forms: FormName[]; within?: Thing }) {
@@ -49,9 +51,11 @@ function PolicyDialog({ form, within, onClose }: { form: FormName; within: Thing
   // Without the policies, the form could create one that conflicts with them.
   if (chosen === undefined && !isLoading && !policies.error && targets[0]) setChosen(describe(targets[0]));
   const target = targets.find((one) => describe(one) === chosen);
-  const edit = target && editOf(form, target, all);
+  const isBackend = target?.kind === "Backend";
+  const effective = useEffectivePolicy(isBackend ? undefined : target);
+  const edit = target && (isBackend || effective.data) && editOf(form, target, all, effective.data?.policiesAddUp ?? true);
   if (!edit) {
-    const error = lists.find((list) => list.error)?.error;
+    const error = lists.find((list) => list.error)?.error ?? effective.error ?? undefined;
     const close = (
       <button type="button" className="button" onClick={onClose}>
         Close
@@ -60,12 +64,14 @@ function PolicyDialog({ form, within, onClose }: { form: FormName; within: Thing
     return (
       <Dialog wide title={FORMS[form].title} onClose={onClose} footer={close}>
         <Fault error={error} what="Failed to load the configuration." />
-        {!error && (isLoading ? <Loading what="the configuration" /> : <Empty title="No target">{form === "standby" && "Standby endpoints need a Backend; a Service has none."}</Empty>)}
+        {!error && (isLoading || effective.isLoading ? <Loading what="the configuration" /> : <Empty title="No target">{form === "standby" && "Standby endpoints need a Backend; a Service has none."}</Empty>)}
       </Dialog>
     );
   }
+  const own = describe({ kind: edit.resource.kind, namespace: edit.object.metadata?.namespace, name: edit.object.metadata?.name });
+  const others = effective.data?.settings.filter(({ field, source }) => edits(form, field) && source !== own) ?? [];
   return (
-    <PolicyEditor key={chosen} form={form} edit={edit} onClose={onClose}>
+    <PolicyEditor key={chosen} form={form} edit={edit} others={others.length > 0 && <SettingsTable settings={others} />} onClose={onClose}>
       <label className="row target">
         Applies to
         <select className="input" value={chosen} onChange={(event) => setChosen(event.target.value)}>

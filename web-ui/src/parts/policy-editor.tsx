@@ -14,8 +14,8 @@ import { SpecField } from "./spec-field";
 
 const DEBOUNCE_MS = 400;
 
-/** `children` selects the target. */
-export function PolicyEditor({ form, edit, onClose, children }: { form: FormName; edit: Edit; onClose: () => void; children: ReactNode }) {
+/** `children` selects the target, and `others` shows the form's settings that come from other objects. */
+export function PolicyEditor({ form, edit, others, onClose, children }: { form: FormName; edit: Edit; others: ReactNode; onClose: () => void; children: ReactNode }) {
   const { title, lead, fields } = FORMS[form];
   // The object as it was at first, so that a concurrent change is a conflict and is not overwritten.
   const [{ resource, object, notes }] = useState(edit);
@@ -56,6 +56,7 @@ export function PolicyEditor({ form, edit, onClose, children }: { form: FormName
         </span>
       </div>
       <Warnings texts={notes} />
+      {others}
       <div className="spec-fields">
         {shownFields(fields, values).map((field) => (
           <SpecField key={field.label} field={field} value={values[field.label] ?? ""} error={errors[field.label]} onChange={(value) => setValues({ ...values, [field.label]: value })} />

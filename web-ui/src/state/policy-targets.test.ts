@@ -8,20 +8,27 @@ const route = object("TCPRoute", "db", { rules: [{ backendRefs: [ref("Backend", 
 const backend = object("Backend", "db", {});
 const acl = object("ClientTrafficPolicy", "edge-sql", { targetRefs: [ref("Gateway", "edge")], authorization: { defaultAction: "Deny" } }, "1");
 
-it("edits the oldest policy of a target, and names the more specific ones", () => {
-  const newer = object("ClientTrafficPolicy", "newer", { targetRefs: [ref("Gateway", "edge"), ref("Gateway", "edge", "sql")] });
-  expect(editOf("limits", ref("Gateway", "edge"), [gateway, newer, acl])).toMatchObject({ object: acl, notes: [expect.stringContaining("no effect on Gateway shop/edge/sql")] });
+it("edits the policy that has the form's settings, and otherwise the oldest", () => {
+  const limit = object("ClientTrafficPolicy", "limit", { targetRefs: [ref("Gateway", "edge")], connection: {} });
+  const plain = object("ClientTrafficPolicy", "plain", { targetRefs: [ref("Gateway", "edge")] });
+  const edited = (all: Configured[], addUp: boolean) => editOf("limits", ref("Gateway", "edge"), [gateway, ...all], addUp)?.object;
+  expect([edited([limit, acl], true), edited([plain, acl], true), edited([limit, acl], false)]).toEqual([limit, acl, acl]);
 });
 
-it("keeps a Gateway's ACL in a listener's new policy, under an unused name", () => {
-  const created = editOf("limits", ref("Gateway", "edge", "sql"), [gateway, acl])?.object;
-  expect(created).toMatchObject({ metadata: { name: "edge-sql-2" }, spec: { authorization: { defaultAction: "Deny" }, targetRefs: [{ sectionName: "sql" }] } });
+it("leaves a Gateway's ACL out of a listener's new policy, which gets an unused name", () => {
+  const created = editOf("limits", ref("Gateway", "edge", "sql"), [gateway, acl], true)?.object;
+  expect(created).toMatchObject({ metadata: { name: "edge-sql-2" }, spec: { targetRefs: [{ sectionName: "sql" }] } });
+  expect(created?.spec.authorization).toBeUndefined();
+});
+
+it("copies that ACL until policies add up", () => {
+  expect(editOf("limits", ref("Gateway", "edge", "sql"), [gateway, acl], false)?.object.spec.authorization).toEqual({ defaultAction: "Deny" });
 });
 
 it("edits the health check that is in force", () => {
   const policy = (kind: string) => object("BackendTrafficPolicy", "db", { targetRefs: [ref(kind, "db")], healthCheck: {} });
   expect(targetsOf("health", [route, backend, object("Backend", "other", {})], route).map(describe)).toEqual(["Backend shop/db", "TCPRoute shop/db"]);
   expect(targetsOf("health", [route, backend, policy("TCPRoute")], route).map(describe)).toEqual(["TCPRoute shop/db"]);
-  expect(editOf("health", ref("Backend", "db"), [route, backend])?.object).toBe(backend);
-  expect(editOf("health", ref("Backend", "db"), [route, backend, policy("Backend")])?.object).toEqual(policy("Backend"));
+  expect(editOf("health", ref("Backend", "db"), [route, backend], true)?.object).toBe(backend);
+  expect(editOf("health", ref("Backend", "db"), [route, backend, policy("Backend")], true)?.object).toEqual(policy("Backend"));
 });

@@ -43,11 +43,8 @@ pub(crate) fn translate<'a>(
             let port = *ports.start();
             let mut table = router.table(bind, port)?;
             let is_passthrough = bind.tls.is_none() && needs_hello(&table);
-            if let Some(target) = table
-                .without_tls
-                .as_ref()
-                .filter(|target| table.by_name.get("") != Some(target))
-            {
+            let plaintext = table.without_tls.as_ref();
+            if let Some(target) = plaintext.filter(|target| table.by_name.get("") != Some(target)) {
                 table.by_name.insert(PLAINTEXT_HOSTNAME.to_owned(), target.clone());
             }
             for target in table.by_name.values() {

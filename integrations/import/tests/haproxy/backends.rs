@@ -203,3 +203,19 @@ fn tracking_servers_get_the_tracked_check() {
         ["/up", "1s", "None", "Close"]
     );
 }
+
+#[test]
+fn a_table_that_is_only_stored_or_only_matched_gives_no_affinity() {
+    let has_affinity = |rules: &str| {
+        let import = complete(&listen(&format!(
+            "stick-table type ip size 1k expire 30m\n{rules}\nserver a 10.0.0.1:1"
+        )));
+        import
+            .objects
+            .iter()
+            .any(|object| object["spec"]["affinity"]["type"] == "ClientIP")
+    };
+    assert!(!has_affinity("stick store-request src"));
+    assert!(!has_affinity("stick match src"));
+    assert!(has_affinity("stick match src\nstick store-request src"));
+}

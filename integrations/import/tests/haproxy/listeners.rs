@@ -184,3 +184,10 @@ fn global_rates_become_an_accept_limit_and_other_keywords_do_not_fail() {
             .any(|found| found.line == 4 && found.message.contains("maxsslconn"))
     );
 }
+
+#[test]
+fn an_ipv4_bind_serves_no_ipv6_client() {
+    let import = complete("listen db\nbind 0.0.0.0:1,*:2,:3\nbind :::3\nserver a 10.0.0.1:1\n");
+    let annotations = &find(&import, "Gateway", "db")["metadata"]["annotations"];
+    assert_eq!(annotations["guideway.dev/ipv4-only"], "tcp-1,tcp-2");
+}

@@ -209,3 +209,29 @@ fn ineffective_fields_warn_once() {
     assert_eq!(named(Kind::Drain, drain(Value::Null)), ["spec.deadline"]);
     assert_eq!(named(Kind::Drain, drain("Close".into())), [""; 0]);
 }
+
+#[test]
+fn each_field_of_a_policy_belongs_to_one_inherited_setting() {
+    use crate::inheritance::{fields_of, setting_names};
+    for kind in [Kind::ClientTrafficPolicy, Kind::BackendTrafficPolicy] {
+        let inherited = Vec::from_iter(setting_names(kind).into_iter().flat_map(fields_of));
+        for field in page::fields(kind).iter().filter(|field| field.is_leaf) {
+            let Some(path) = field.path.strip_prefix("spec.") else {
+                continue;
+            };
+            let covers = |outer: &&String| {
+                path.strip_prefix(*outer)
+                    .is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+            };
+            // A limit has the scope of the policy that it comes from.
+            let is_own = path == "inherit"
+                || path.starts_with("targetRefs")
+                || (path.starts_with("connection.") && path.ends_with("Limit.scope"));
+            assert_eq!(
+                inherited.iter().filter(covers).count(),
+                usize::from(!is_own),
+                "{kind:?} {path}"
+            );
+        }
+    }
+}

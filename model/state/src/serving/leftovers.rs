@@ -7,7 +7,6 @@ use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::Drained;
 use guideway_status::drain::missing_target;
-use guideway_status::view::StateView;
 use imbl::ordmap::DiffItem;
 
 use super::affected::targets;

@@ -6,7 +6,6 @@ use guideway_resources::kind::Kind;
 use guideway_resources::level;
 use guideway_resources::name::Name;
 use guideway_resources::object::{ObjectKey, spec_equal};
-use guideway_status::view::StateView;
 use imbl::ordmap::DiffItem;
 
 use super::affected::targets;

@@ -62,8 +62,27 @@ pub(crate) fn located(state: &State, now: UnixMillis) -> Vec<Located> {
             add(key, Some(owner.clone()), problem, Some(condition.last_transition_time));
         }
     }
-    all.extend(of_changes(state, now));
+    all.extend(of_changes(state, now).into_iter().chain(of_conflicts(state)));
     all
+}
+
+/// The policies with a setting that an older one overrides.
+fn of_conflicts(state: &State) -> impl Iterator<Item = Located> {
+    let kinds = [Kind::ClientTrafficPolicy, Kind::BackendTrafficPolicy].into_iter();
+    kinds
+        .flat_map(|kind| state.list(kind, None, None))
+        .filter_map(|object| {
+            let ancestors = object.as_policy()?.status.ancestors.iter();
+            let mut conditions = ancestors.flat_map(|ancestor| &ancestor.conditions);
+            let conflict = conditions.find(|condition| condition.reason == "Conflicted")?;
+            let key = object.key();
+            Some(Located {
+                key: namespace(state, &key.namespace),
+                problem: Problem::degraded("Conflicted", format!("{key}: {}", conflict.message)),
+                object: Some(key),
+                since: Some(conflict.last_transition_time),
+            })
+        })
 }
 
 /// The problems that no route or listener shows.
@@ -106,24 +125,6 @@ fn of_changes(state: &State, now: UnixMillis) -> Vec<Located> {
     for (input, message) in state.ignored_updates() {
         let (key, since) = (namespace(state, &input.namespace), last_written(state, &input));
         add(key, Some(input), Problem::degraded("UpdateIgnored", message), since);
-    }
-    let kinds = [Kind::ClientTrafficPolicy, Kind::BackendTrafficPolicy].into_iter();
-    for object in kinds.flat_map(|kind| state.list(kind, None, None)) {
-        let ancestors = object
-            .as_policy()
-            .into_iter()
-            .flat_map(|policy| &policy.status.ancestors);
-        let mut conditions = ancestors.flat_map(|ancestor| &ancestor.conditions);
-        if let Some(conflict) = conditions.find(|condition| condition.reason == "Conflicted") {
-            let key = object.key();
-            let problem = Problem::degraded("Conflicted", format!("{key}: {}", conflict.message));
-            add(
-                namespace(state, &key.namespace),
-                Some(key),
-                problem,
-                Some(conflict.last_transition_time),
-            );
-        }
     }
     for ban in state.bans().filter(|ban| !ban.has_expired(now)) {
         if let Some(cidr) = ban.spec.cidrs.iter().find(|cidr| cidr.network().parts().1 == 0) {

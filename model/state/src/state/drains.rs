@@ -213,16 +213,13 @@ impl State {
         let Drained::Endpoint(address) = target else {
             return String::new();
         };
-        let holders = self.index.holders_of_ip.of(&address.ip());
+        let ip = address.ip();
+        let holders = self.index.holders_of_ip.of(&ip);
         let endpoints = holders.flat_map(|key| match self.objects.get(key) {
             Some(Object::Backend(backend)) => self.endpoints_of_backend(backend),
             _ => Vec::new(),
         });
-        let others = BTreeSet::from_iter(
-            endpoints
-                .map(|(other, _)| other)
-                .filter(|other| other.ip() == address.ip()),
-        );
+        let others = BTreeSet::from_iter(endpoints.map(|(other, _)| other).filter(|other| other.ip() == ip));
         match others.is_empty() {
             true => String::new(),
             false => format!(", only {}", enumerate(&Vec::from_iter(others), ", ")),

@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use guideway_plan::node::{BindAddress, Protocol, SocketKey};
 use guideway_resources::inheritance::PORT_RANGE;
-use guideway_resources::kind::Kind;
 use guideway_resources::level;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::settings::{ForwardingMode, PortRange};

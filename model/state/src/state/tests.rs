@@ -10,6 +10,7 @@ mod fair_reports;
 mod findings;
 mod health;
 mod holds;
+mod inheritance;
 mod invariants;
 mod isolation;
 mod last_good;

@@ -48,14 +48,13 @@ fn most_specific_client_policy_wins() {
     world.create(client_policy("gateway", "Gateway", "g", None, "1s"));
     let (all, plan) = idle(&world, Some(&plan));
     assert_eq!(all, [Some(1); 4]);
-    world.create(client_policy("late", "Gateway", "g", None, "9s"));
     world.create(client_policy("listener", "Gateway", "g", Some("b"), "2s"));
     world.create(client_policy("set", "ListenerSet", "x", None, "3s"));
     world.create(client_policy("entry", "ListenerSet", "x", Some("d"), "4s"));
     let (each, plan) = idle(&world, Some(&plan));
     assert_eq!(each, [Some(1), Some(2), Some(3), Some(4)]);
     world.delete(Kind::ClientTrafficPolicy, "default", "gateway");
-    assert_eq!(idle(&world, Some(&plan)).0, [Some(9), Some(2), Some(3), Some(4)]);
+    assert_eq!(idle(&world, Some(&plan)).0, [None, Some(2), Some(3), Some(4)]);
 }
 
 #[test]
@@ -85,7 +84,7 @@ fn source_filter_is_cached_until_spec_changes() {
     // A new listener, label or policy rebuilds the listeners but reuses the filter.
     world.replace(gateway("g", json!([tcp("a", 1), tcp("b", 2), tcp("c", 3)])));
     world.replace(policy("10.0.0.0/8", "y"));
-    world.create(client_policy("late", "Gateway", "g", None, "9s"));
+    world.create(client_policy("late", "Gateway", "g", Some("a"), "9s"));
     let second = compile_small(&world.state, Some(&first));
     let kept = filters(&second);
     assert!(kept.len() == 3 && kept.iter().all(|filter| Arc::ptr_eq(filter, &made[0])));
@@ -186,8 +185,11 @@ fn affinity_applies_to_whole_rule() {
     let api = "gateway.networking.k8s.io";
     world.create(policy("route", api, "TCPRoute", "r", None, client(4)));
     assert_eq!(prefix(&world, &mut plan), Some(4));
-    world.create(policy("rule", api, "TCPRoute", "r", Some("main"), json!({})));
-    assert_eq!(prefix(&world, &mut plan), None, "policies are not merged");
+    world.create(policy("rule", api, "TCPRoute", "r", Some("main"), Value::Null));
+    assert_eq!(prefix(&world, &mut plan), Some(4), "it is inherited");
+    let none = json!({"affinity": {"type": "None"}});
+    world.replace(policy("rule", api, "TCPRoute", "r", Some("main"), none));
+    assert_eq!(prefix(&world, &mut plan), None);
 }
 
 #[test]

@@ -260,7 +260,9 @@ fn drain_tracks_target_existence() {
         ("backend", json!({"backend": {"namespace": "default", "name": "new"}})),
         ("node", json!({"node": {"name": "b"}})),
     ] {
-        world.create(drain(name, json!({"target": target})));
+        let missing = drain(name, json!({"target": target}));
+        assert_eq!(causes(&mut world, missing.clone())[0].0, "spec.target", "{name}");
+        world.create(forced(missing));
         assert_eq!(conditions(&world, name)[0], "Accepted=False/TargetNotFound", "{name}");
     }
     world.create(slice("e2", "other", 80, &["10.0.0.9"]));
@@ -308,7 +310,9 @@ fn draining_last_endpoint_needs_force() {
     json["spec"]["deadline"] = json!("1m");
     world.replace(json);
     // A backendRef that already has no ready endpoint does not block a Drain.
-    world.replace(slice("e", "s", 80, &[]));
+    let mut unready = slice("e", "s", 80, &["10.0.0.2"]);
+    unready["endpoints"][0]["conditions"] = json!({"ready": false});
+    world.replace(unready);
     world.create(of_endpoint("third", "10.0.0.2", 80));
     // Draining a whole Backend reports both of its routes.
     world.delete(Kind::Drain, "", "first");
@@ -469,7 +473,7 @@ fn missing_or_dead_node_has_unknown_progress() {
     let mut world = World::new();
     world.add_node("b");
     let of = |name: &str, node: &str| drain(name, json!({"target": {"node": {"name": node}}}));
-    world.create(of("typo", "bb"));
+    world.create(forced(of("typo", "bb")));
     world.create(of("d", "b"));
     for remaining in [&[][..], &[(9, 4)]] {
         report(&mut world, "typo", remaining);

@@ -164,7 +164,7 @@ fn quota_raises_default_byte_limit() {
     }
     assert!(refusal(&mut world, map(67)).contains("the default limit of a namespace"));
     world.create(in_shop(map(67)));
-    world.create(json!({"kind": "Drain", "metadata": {"name": "d"}, "spec": {"target": {"endpoint": {"ip": "10.0.0.1", "port": 1}}}}));
+    world.create(json!({"kind": "Drain", "metadata": {"name": "d"}, "spec": {"target": {"endpoint": {"ip": "10.0.0.1", "port": 1}}, "force": true}}));
     world.create(quota(json!({"guideway.dev/bytes": "100Mi"})));
     world.create(map(67));
 }

@@ -1,8 +1,10 @@
 //! Policies: targets, precedence, conflicts, ancestors.
 
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use serde_json::{Value, json};
 
+use crate::command::Command;
 use crate::fixture::{
     World, authorities, backend, class, condition, gateway, listener_set, route, secret, service, slice, summary, tcp,
     terminate, tls_route,
@@ -143,13 +145,15 @@ fn targets_of_a_backend_policy() {
 #[test]
 fn older_policy_wins_conflict() {
     let kind = Kind::ClientTrafficPolicy;
-    let mut world = World::new();
+    // The newest level refuses to write such a conflict.
+    let mut world = World::at_level(level::PREVIOUS);
     world.create(gateway("g", json!([tcp("pg", 1)])));
     let whole = || json!([target(GATEWAY_API, "Gateway", "g", None)]);
     world.create(client("z-older", whole()));
     world.create(client("a-younger", whole()));
     // Policies for different sections, or of different kinds, do not conflict.
     world.create(client("part", json!([target(GATEWAY_API, "Gateway", "g", Some("pg"))])));
+    world.apply(Command::Finalize { level: level::CURRENT });
     assert_eq!(only(&world, kind, "z-older"), ["Accepted=True/Accepted"]);
     assert_eq!(only(&world, kind, "a-younger"), ["Accepted=False/Conflicted"]);
     assert_eq!(only(&world, kind, "part"), ["Accepted=True/Accepted"]);
