@@ -301,6 +301,8 @@ impl Worker {
         while let Some(command) = self.next_command() {
             match command {
                 WorkerCommand::Plan(change) => {
+                    // Otherwise a deleted route's last counts could go to a new route with its name.
+                    self.sessions.stats.flush();
                     if !self.quiescing {
                         self.acceptors.adopt(&change, &mut self.sessions);
                         self.flows.adopt(&mut self.ring, &change);

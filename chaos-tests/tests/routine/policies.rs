@@ -52,6 +52,7 @@ fn an_acl_outlasts_a_limit_but_not_its_service() {
         let path = "/apis/guideway.dev/v1alpha1/namespaces/default/trafficstats";
         let all = cluster.api(0).list(path, 100).expect("statistics");
         all.iter()
+            .filter(|one| one["spec"]["scope"] != "Namespace")
             .filter_map(|one| one["status"]["total"]["sessions"].as_u64())
             .max()
             .unwrap_or_default()
@@ -69,7 +70,8 @@ fn an_imported_ipv4_bind_is_closed_to_ipv6() {
     host.enter();
     let cluster = Cluster::start_nodes(1, &["data.address = \"all\""]);
     let shell = Shell::new(&cluster, cluster.directory());
-    let server = Endpoint::start("server", cluster.addresses().endpoint(0));
+    host.ip("address add 10.8.0.1 dev lo");
+    let server = Endpoint::start("server", Ipv4Addr::new(10, 8, 0, 1));
     let port = cluster.free_port();
     let import = |binds: &str| {
         shell.run(&format!(

@@ -94,9 +94,9 @@ fn a_service_that_shares_its_address_returns_with_a_rollback_or_its_export() {
 fn a_tenant_gets_another_role_and_keeps_its_users() {
     let cluster = Cluster::start_single();
     let shell = Shell::new(&cluster, cluster.directory());
-    shell.run("guideway tenant create shop --role view --user team; guideway tenant create shop --role edit");
+    shell.run("guideway tenant create shop --role admin --user team; guideway tenant create shop --role edit");
     let bindings =
-        shell.run("guideway get rolebindings -n shop -o yaml | grep -E '^ +name: \"?(view|edit|team)' | xargs");
+        shell.run("guideway get rolebindings -n shop -o yaml | grep -E '^ +name: \"?(admin|edit|team)' | xargs");
     assert_eq!(bindings.matches("name:").count(), 2, "{bindings}");
     assert!(bindings.contains("edit") && bindings.contains("team"), "{bindings}");
 }

@@ -250,7 +250,10 @@ impl DraftBuilder<'_> {
         let Some(policy) = client_traffic::policies(self.state, owner, &listener.name).merged() else {
             return Arc::clone(&self.unset);
         };
-        let settings = policy.settings_with(policy.source(AUTHORIZATION).and_then(|source| self.filter(source)));
+        let settings = ClientSettings {
+            refusals: guideway_resources::fields::client_refusals(&policy.spec),
+            ..policy.settings_with(policy.source(AUTHORIZATION).and_then(|source| self.filter(source)))
+        };
         if settings == *self.unset {
             Arc::clone(&self.unset)
         } else {

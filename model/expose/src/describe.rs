@@ -86,6 +86,12 @@ pub fn rejection<'a>(objects: impl Iterator<Item = &'a Value> + Clone) -> Option
         let failed =
             refused.or_else(|| items(&status["conditions"]).find(|one| one["reason"] == "AddressNotAssigned"))?;
         let [message, reason] = ["message", "reason"].map(|field| failed[field].as_str().unwrap_or_default());
-        Some(format!("{}: {message} ({reason})", manifest::reference(object)))
+        let hint = match reason {
+            "AddressNotAssigned" => {
+                "\n`guideway pool list` shows the address pools, and `guideway pool add` extends one."
+            }
+            _ => "",
+        };
+        Some(format!("{}: {message} ({reason}){hint}", manifest::reference(object)))
     })
 }

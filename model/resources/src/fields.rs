@@ -19,8 +19,7 @@ use crate::kind::Kind;
 use crate::object::Object;
 
 pub use self::level::level_of;
-pub use self::modes::backend_refusals;
-pub(crate) use self::modes::client_refusals;
+pub use self::modes::{backend_refusals, client_refusals};
 pub use self::page::page;
 pub use self::page::{form_settings, values_of};
 

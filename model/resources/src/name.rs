@@ -47,3 +47,11 @@ impl std::fmt::Display for Name {
         write!(f, "{}/{}", self.namespace, self.name)
     }
 }
+
+impl crate::resource::Ban {
+    /// The Gateways that it names.
+    pub fn gateways(&self) -> impl Iterator<Item = ObjectKey> {
+        let named = self.spec.gateways.iter();
+        named.map(|gateway| Name::new(&gateway.namespace, &gateway.name).key(Kind::Gateway))
+    }
+}

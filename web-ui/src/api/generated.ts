@@ -2514,13 +2514,15 @@ export interface components {
         "dev.guideway.v1alpha1.ClientTrafficPolicySpec": {
             /** @description Gateways and ListenerSets in the policy's namespace, or listeners of them by `sectionName`. */
             targetRefs: components["schemas"]["dev.guideway.v1alpha1.PolicyTarget"][];
+            /** @description Whether less specific policies supply the settings that this one lacks. Default true. */
+            inherit?: boolean;
             /** @description Timeouts toward clients. */
             timeout?: components["schemas"]["dev.guideway.v1alpha1.ClientTimeout"];
             /** @description Source address ACL; absent allows every client. */
             authorization?: components["schemas"]["dev.guideway.v1alpha1.Authorization"];
-            /** @description What counts as one client for the limits of this policy. */
+            /** @description What counts as one client for the limits. */
             client?: components["schemas"]["dev.guideway.v1alpha1.ClientIdentity"];
-            /** @description How this policy refuses a client. */
+            /** @description How a client is refused. */
             refusalAction?: components["schemas"]["dev.guideway.v1alpha1.RefusalAction"];
             /** @description Connection and rate limits. */
             connection?: components["schemas"]["dev.guideway.v1alpha1.ClientConnection"];
@@ -2930,6 +2932,8 @@ export interface components {
         "dev.guideway.v1alpha1.BackendTrafficPolicySpec": {
             /** @description Routes, Services (or ports of them by `sectionName`) and Backends in the policy's namespace. */
             targetRefs: components["schemas"]["dev.guideway.v1alpha1.PolicyTarget"][];
+            /** @description Whether less specific policies supply the settings that this one lacks. Default true. */
+            inherit?: boolean;
             /** @description Timeouts toward endpoints. */
             timeout?: components["schemas"]["dev.guideway.v1alpha1.BackendTimeout"];
             /** @description TCP keepalive toward endpoints; absent means off. */
@@ -3130,7 +3134,7 @@ export interface components {
             mode: components["schemas"]["dev.guideway.v1alpha1.ForwardingMode"];
             /**
              * @description Whether endpoints see the client's address as the source, as they always do with DirectReturn. They must route their replies
-             *     through the nodes; `guideway endpoint-config` prints the rule. Needs cluster level 8.
+             *     through the nodes; `guideway endpoint-config` prints the rule.
              */
             preserveClientAddress?: boolean;
         };
@@ -3189,7 +3193,7 @@ export interface components {
              * @default KeepUntilIdle
              */
             udp: components["schemas"]["dev.guideway.v1alpha1.DrainUdp"];
-            /** @description Drain even the last healthy endpoint of a route's backendRef, or the last live node. */
+            /** @description Drain even the last healthy endpoint of a route's backendRef, the last live node, or a target that does not exist yet. */
             force?: boolean;
         };
         /** @description What to drain; set exactly one field. */
@@ -5959,7 +5963,7 @@ export interface components {
                 addresses?: string[];
                 /** @description The result of a write, as a ChangeSet has it. */
                 change?: {
-                    /** @description One result per manifest, in the same order, then one per deletion. */
+                    /** @description One result per manifest, in the same order, then one per deletion. The deletion of an object that is created anew precedes it. */
                     objects?: {
                         /**
                          * @description Whether the object was created, updated, deleted or left unchanged.
@@ -6013,6 +6017,31 @@ export interface components {
                 manifests?: Record<string, never>[];
             };
         };
+        /** @description The settings in force for one object. Its name is the object's kind in lower case, a dot and its name, such as `tcproute.db`. The kind is Gateway, ListenerSet, a route or ExposedService. */
+        "dev.guideway.v1alpha1.EffectivePolicy": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /** @description Standard object metadata. */
+            metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
+            /** @description The settings and their sources. */
+            status?: {
+                /** @description False until the cluster is finalized at level 11; the most specific policy then applies alone. */
+                policiesAddUp?: boolean;
+                /** @description The fields that an object sets. The others have their defaults. */
+                settings?: {
+                    /** @description The path below `spec`, such as `timeout.tcp.idleTimeout`. */
+                    field?: string;
+                    /** @description The value on one line, cut after 200 characters; absent if the caller may not read the source. */
+                    value?: string;
+                    /** @description The object that sets it, such as `ClientTrafficPolicy shop/acl`. */
+                    source?: string;
+                    /** @description The listeners, or the routes and their backends, on which it is in force. */
+                    appliesTo?: string[];
+                }[];
+            };
+        };
         /** @description Something that is wrong now. `guideway status` and the dashboard show this list. */
         "dev.guideway.v1alpha1.Problem": {
             /** @description Group and version of the object's schema. */
@@ -6043,7 +6072,7 @@ export interface components {
             severity?: "Critical" | "Error" | "Warning" | "Info";
             /**
              * Format: date-time
-             * @description When it began; absent if a node of an older release reports it, or the node does not answer.
+             * @description When it began; absent if the node does not answer.
              */
             since?: string;
             /**
@@ -6133,7 +6162,7 @@ export interface components {
             spec?: {
                 /** @description Manifests of any stored kinds, at most 1000, each applied as by server-side apply. A manifest may depend on an earlier one, such as its namespace. */
                 objects?: Record<string, never>[];
-                /** @description Objects to delete afterwards, in this order, at most 5000. Each needs apiVersion, kind and metadata.name, and must exist. */
+                /** @description Objects to delete afterwards, in this order, at most 5000. Each needs apiVersion, kind and metadata.name, and must exist. One that is also in `objects` is deleted first, and created anew. A service takes the policies, Drains and Bans with it that are only its own. */
                 deletions?: Record<string, never>[];
                 /** @description The cluster rolls the change back unless a Confirmation follows within this time, from 1s to 24h. */
                 confirmWithin?: string;
@@ -6144,7 +6173,7 @@ export interface components {
             };
             /** @description The result of the change set. */
             status?: {
-                /** @description One result per manifest, in the same order, then one per deletion. */
+                /** @description One result per manifest, in the same order, then one per deletion. The deletion of an object that is created anew precedes it. */
                 objects?: {
                     /**
                      * @description Whether the object was created, updated, deleted or left unchanged.

@@ -69,7 +69,7 @@ function PolicyDialog({ form, within, onClose }: { form: FormName; within: Thing
     );
   }
   const own = describe({ kind: edit.resource.kind, namespace: edit.object.metadata?.namespace, name: edit.object.metadata?.name });
-  const others = effective.data?.settings.filter(({ field, source }) => edits(form, field) && source !== own) ?? [];
+  const others = effective.data?.settings?.filter(({ field = "", source }) => edits(form, field) && source !== own) ?? [];
   return (
     <PolicyEditor key={chosen} form={form} edit={edit} others={others.length > 0 && <SettingsTable settings={others} />} onClose={onClose}>
       <label className="row target">

@@ -6,7 +6,7 @@ import type { Target } from "../state/policy-targets";
 import { Card, Empty, Fault } from "./basics";
 import { Table } from "./table";
 
-type Settings = EffectivePolicy["status"]["settings"];
+type Settings = NonNullable<NonNullable<EffectivePolicy["status"]>["settings"]>;
 
 const MAX_PLACES = 3;
 
@@ -15,7 +15,7 @@ export function SettingsInForce({ target }: { target: Target }): ReactNode {
   return (
     <Card title="Settings in force" flush>
       <Fault error={error} what="Failed to load the settings." />
-      {data && (data.settings.length > 0 ? <SettingsTable settings={data.settings} /> : <Empty title="Every setting has its default" />)}
+      {data && (data.settings?.length ? <SettingsTable settings={data.settings} /> : <Empty title="Every setting has its default" />)}
     </Card>
   );
 }
@@ -23,7 +23,7 @@ export function SettingsInForce({ target }: { target: Target }): ReactNode {
 export function SettingsTable({ settings }: { settings: Settings }): ReactNode {
   return (
     <Table label="Settings in force" headings={["Setting", "Value", "Source", "Applies to"]}>
-      {settings.map(({ field, value, source, appliesTo }) => (
+      {settings.map(({ field, value, source, appliesTo = [] }) => (
         <tr key={`${field} ${source}`}>
           <td className="wraps">
             <strong>{field}</strong>

@@ -43,7 +43,7 @@ pub fn backend_refusals(spec: &BackendTrafficPolicySpec) -> KernelRefusals {
 }
 
 /// The settings of a ClientTrafficPolicy that the kernel does not implement.
-pub(crate) fn client_refusals(spec: &ClientTrafficPolicySpec) -> KernelRefusals {
+pub fn client_refusals(spec: &ClientTrafficPolicySpec) -> KernelRefusals {
     // The ACL works in every mode, and may have 100 000 CIDRs.
     let without_acl = ClientTrafficPolicySpec {
         authorization: None,

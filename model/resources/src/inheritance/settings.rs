@@ -112,7 +112,6 @@ impl Merged<'_, ClientTrafficPolicy> {
             rate: guard(RATE).and_then(|guard| guard.rate),
             rate_per_client: guard(RATE_PER_CLIENT).and_then(|guard| guard.rate_per_client),
         };
-        settings.refusals = crate::fields::client_refusals(&self.spec);
         settings
     }
 }

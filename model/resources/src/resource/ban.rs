@@ -6,10 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::Cidr;
 use super::rules::{Rules, repeated};
 use crate::format;
-use crate::kind::Kind;
 use crate::meta::{ObjectMeta, Timestamp, UnixMillis, is_default};
-use crate::name::Name;
-use crate::object::ObjectKey;
 use crate::validation::FieldErrors;
 
 /// guideway.dev/v1alpha1 Ban: client addresses that listeners refuse, on every node and in every forwarding mode. It does not
@@ -65,12 +62,6 @@ impl Ban {
     /// The table entries that it takes in a data path: one for each CIDR and Gateway.
     pub fn entries(&self) -> usize {
         self.spec.cidrs.len() * self.spec.gateways.len().max(1)
-    }
-
-    /// The Gateways that it names.
-    pub fn gateways(&self) -> impl Iterator<Item = ObjectKey> {
-        let named = self.spec.gateways.iter();
-        named.map(|gateway| Name::new(&gateway.namespace, &gateway.name).key(Kind::Gateway))
     }
 
     /// Whether `spec.until` has come.
