@@ -62,8 +62,16 @@ pub(crate) fn it_waits_for_a_slow_check(cluster: &Cluster) {
     assert_eq!(writer(cluster)["endpoint"], json!(next));
 }
 
-/// The script has a child that outlives it and ignores SIGTERM.
 pub(crate) fn a_signal_ends_the_command_before_the_writer_returns(cluster: &Cluster) {
+    interrupt(cluster, Signal::TERM);
+}
+
+pub(crate) fn the_command_ends_with_a_killed_switchover(cluster: &Cluster) {
+    interrupt(cluster, Signal::KILL);
+}
+
+/// The script has a child that outlives it and ignores SIGTERM.
+fn interrupt(cluster: &Cluster, signal: Signal) {
     let ((old, _), folder) = (database(cluster, 2), tempfile::tempdir().expect("a directory"));
     let script = folder.path().join("promote");
     let text = "#!/bin/sh\nsh -c 'trap \"\" TERM; echo child $$; exec sleep 600' &\nwait\n";
@@ -74,7 +82,7 @@ pub(crate) fn a_signal_ends_the_command_before_the_writer_returns(cluster: &Clus
         let mut lines = switchover.output().into_iter();
         (lines.find_map(|line| line.strip_prefix("child ")?.parse().ok())).ok_or_else(|| switchover.tail())
     });
-    switchover.signal(Signal::TERM);
+    switchover.signal(signal);
     wait::until("the old writer returns", || {
         let writer = writer(cluster);
         (writer["endpoint"] == json!(old.address()))

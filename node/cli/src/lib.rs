@@ -159,6 +159,9 @@ enum Command {
     /// Print every OpenAPI document, as JSON
     #[command(hide = true)]
     OpenapiReference,
+    /// End the command of a switchover when standard input is closed
+    #[command(name = switchover::guardian::COMMAND, hide = true)]
+    SwitchoverGuardian,
     /// Write a man page for each command
     #[command(hide = true)]
     ManPages {
@@ -416,6 +419,7 @@ async fn execute(command: Command, binary: &dyn Binary) -> Result<(), Failure> {
         Command::Version => print(&help::command().render_version()),
         Command::CliReference => print(&markdown::page(help::command())),
         Command::ManPages { directory } => man_pages(directory),
+        Command::SwitchoverGuardian => switchover::guardian::watch().await,
         Command::MetricsReference => print(&binary.metrics_reference()),
         Command::OpenapiReference => print(&binary.openapi_reference()),
         Command::Completions { shell } => {

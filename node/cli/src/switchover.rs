@@ -1,5 +1,7 @@
 //! `guideway switchover`: changes the writer of a Backend with `singleWriter`, while new connections wait.
 
+pub(super) mod guardian;
+
 use std::ffi::OsString;
 use std::io;
 use std::net::SocketAddr;
@@ -17,6 +19,7 @@ use guideway_system::text::duration;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
+use self::guardian::Guardian;
 use super::expose::dns_label;
 use super::wait::{self, Progress, WaitError, report};
 
@@ -220,9 +223,15 @@ async fn until_signal<T, E: Into<SwitchoverError>>(
 
 /// After a signal, ends the command and its children first: the old writer must not return while they may still demote it.
 async fn run_command(program: &OsString, arguments: &[OsString], signals: &mut Stop) -> Result<(), SwitchoverError> {
-    let spawned = tokio::process::Command::new(program).args(arguments).spawn();
+    let mut guardian = Guardian::start().map_err(SwitchoverError::Spawn)?;
+    let spawned = tokio::process::Command::new(program)
+        .args(arguments)
+        .kill_on_drop(true)
+        .spawn();
     let mut child = spawned.map_err(SwitchoverError::Spawn)?;
-    let mut tree = ProcessTree::of(child.id().unwrap_or_default());
+    let pid = child.id().unwrap_or_default();
+    guardian.guard(pid).await.map_err(SwitchoverError::Spawn)?;
+    let mut tree = ProcessTree::of(pid);
     let signal = tokio::select! {
         biased;
         signal = signals.next() => signal,
