@@ -215,3 +215,11 @@ pub fn backend_tls_policy(name: &str, hostname: &str, ca: &str) -> Value {
         },
     })
 }
+
+/// A Secret that health checks may send.
+pub fn check_secret(name: &str, values: &Value) -> Value {
+    json!({
+        "apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "namespace": namespace::current()},
+        "type": "guideway.dev/health-check", "stringData": values,
+    })
+}

@@ -218,6 +218,7 @@ fn write_configuration(folder: &Path, address: SocketAddr, mode: Mode) {
   listen-on port {port} {{ {address}; }};
   listen-on-v6 {{ none; }};
   recursion no;
+  check-names primary ignore;
   querylog {logs_queries};
   dnssec-validation no;
   allow-query {{ any; }};

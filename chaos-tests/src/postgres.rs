@@ -18,10 +18,8 @@ const PASSWORD: &str = "guideway";
 /// The name in the certificate of a server that requires TLS.
 const NAME: &str = "postgresql.test";
 
-/// pg_hba.conf without TLS: password logins, replication, and the health check user.
-const RULES: &str = "host all postgres all scram-sha-256\n\
-    host replication postgres all scram-sha-256\n\
-    host postgres guideway all trust\n";
+/// pg_hba.conf without TLS: logins and replication, with passwords.
+const RULES: &str = "host all all all scram-sha-256\nhost replication postgres all scram-sha-256\n";
 
 /// A running server in a directory of its own; ends when dropped.
 #[derive(Debug)]
@@ -30,6 +28,7 @@ pub struct Postgres {
     address: SocketAddr,
     /// Dropped before its working directory.
     server: Process,
+    arguments: Vec<String>,
     _folder: TempDir,
 }
 
@@ -163,17 +162,18 @@ impl Postgres {
         for setting in ["fsync=off"].into_iter().chain(settings.iter().map(String::as_str)) {
             arguments.extend(["-c".to_owned(), setting.to_owned()]);
         }
-        let mut server = Process::start("env", arguments);
-        wait::until("PostgreSQL answers", || {
-            assert!(server.exited().is_none(), "PostgreSQL ended:\n{}", server.tail());
-            clients.psql(address, "select 1").map(drop)
-        });
         Postgres {
+            server: clients.start_server(&arguments, address),
             clients,
             address,
-            server,
+            arguments,
             _folder: folder,
         }
+    }
+
+    /// Starts a server that has ended, and waits until it responds.
+    pub fn start_again(&mut self) {
+        self.server = self.clients.start_server(&self.arguments, self.address);
     }
 
     /// The listening address.
@@ -253,6 +253,15 @@ impl Postgres {
 }
 
 impl Clients {
+    fn start_server(&self, arguments: &[String], address: SocketAddr) -> Process {
+        let mut server = Process::start("env", arguments);
+        wait::until("PostgreSQL answers", || {
+            assert!(server.exited().is_none(), "PostgreSQL ended:\n{}", server.tail());
+            self.psql(address, "select 1").map(drop)
+        });
+        server
+    }
+
     fn psql(&self, server: SocketAddr, sql: &str) -> Result<String, String> {
         let output = self
             .command("psql", server)

@@ -285,7 +285,11 @@ fn drain_waits_for_a_lost_nodes_flow() {
     cluster.leader(&others);
     // Drains are counted together and reported in name order, so when this one completes, the first has been recounted
     // since the loss.
-    let later = drain("later", SocketAddr::new(flows.old.address().ip(), 1), json!({}));
+    let later = drain(
+        "later",
+        SocketAddr::new(flows.old.address().ip(), 1),
+        json!({"force": true}),
+    );
     api.apply(&later);
     api.wait_condition(&later, "Drained", "True");
     let status = api.read(&waits)["status"].clone();

@@ -21,11 +21,6 @@ use serde_json::{Value, json};
 
 const NODES: [usize; 3] = [0, 1, 2];
 
-/// The check payloads from docs/protocols/postgresql.md.
-const SIGN_IN: &str = "AAAAKQADAAB1c2VyAGd1aWRld2F5AGRhdGFiYXNlAHBvc3RncmVzAABYAAAABA==";
-const IS_PRIMARY: &str = "aW5faG90X3N0YW5kYnkAb2ZmAA==";
-const IS_STANDBY: &str = "aW5faG90X3N0YW5kYnkAb24A";
-
 const HEALTHS: &str = "/apis/guideway.dev/v1alpha1/endpointhealths";
 
 /// Servers of one kind behind a port of their own.
@@ -160,21 +155,19 @@ pub(crate) fn stopped_servers_fail_no_new_session(cluster: &Cluster) {
 
 pub(crate) fn writes_follow_the_postgres_primary(cluster: &Cluster) {
     let mut primary = Postgres::start(cluster.addresses().endpoint(0));
-    // The unprivileged check user from docs/protocols/postgresql.md.
-    let user = primary.psql(primary.address(), "create role guideway login");
+    let login = json!({"username": "monitor", "password": "secret"});
+    cluster.api(0).apply(&manifest::check_secret("login", &login));
+    let user = primary.psql(primary.address(), "create role monitor login password 'secret'");
     assert_eq!(user.as_deref(), Ok(""));
     let standby = primary.start_standby(cluster.addresses().endpoint(1));
     let [first, second] = [primary.address(), standby.address()];
     let apply = |name, active| Service::apply(cluster, name, &[first, second], active);
-    let of_role = |told| {
-        let [send, receive] = [SIGN_IN, told].map(|bytes| json!({"type": "Binary", "binary": bytes}));
-        json!({"type": "TCP", "tcp": {"send": send, "receive": receive}})
-    };
+    let of_role = |role: &str| json!({"type": "PostgreSQL", "role": role, "secretRef": {"name": "login"}});
     let mut spare = primary.start_standby(cluster.addresses().endpoint(2));
     let all = [first, second, spare.address()];
     let readers = Service::apply(cluster, "readers", &all, json!({"type": "PostgreSQL"}));
-    let writers = apply("writers", of_role(IS_PRIMARY));
-    let followers = apply("followers", of_role(IS_STANDBY));
+    let writers = apply("writers", of_role("Primary"));
+    let followers = apply("followers", of_role("Replica"));
     writers.wait(cluster, second, "Down");
     followers.wait(cluster, first, "Down");
     let is_standby = |wanted: &'static str| {

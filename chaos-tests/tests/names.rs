@@ -20,8 +20,8 @@ const EVENTS: &str = "/api/v1/namespaces/default/events";
 fn dns_endpoints_agree_on_every_node() {
     let names = Named::start("names");
     let servers = format!("dns.servers=[\"{}\"]", names.address());
-    // The effective minimum is three times the TTL of one second.
-    let mut cluster = Cluster::start_with(&[&servers, "dns.keep=\"1s\""]);
+    // No address must wait for that.
+    let mut cluster = Cluster::start_with(&[&servers, "dns.keep=\"1h\""]);
     let places: Vec<Ipv4Addr> = (0..3).map(|number| cluster.addresses().endpoint(number)).collect();
     let port = cluster.addresses().free_port();
     let endpoints = places.iter().zip(["e0", "e1", "e2"]);

@@ -157,23 +157,28 @@ fn pgbouncer_is_down_with_its_database(site: &Site) {
         .expect("a role");
     let config = format!(
         "[databases]\npostgres = host={} port={} user=guideway password=probe\n[pgbouncer]\nlisten_addr = *\nunix_socket_dir =\n\
-         auth_type = hba\nauth_file = {}\nauth_hba_file = {}\n{}",
+         auth_type = scram-sha-256\nauth_file = {}\n{}",
         database.ip(),
         database.port(),
-        write(site, "users", "\"guideway\" \"\"\n"),
-        write(site, "hba", "host postgres guideway 0.0.0.0/0 trust\n"),
-        guide[2]
+        write(site, "users", "\"guideway\" \"probe\"\n"),
+        guide[1]
     );
     let pgbouncer = start(
         site,
         &format!("{UNPRIVILEGED} pgbouncer {}", write(site, "pgbouncer.ini", &config)),
         6432,
     );
-    assert!(run(site, &guide[0]).contains("guide to PgBouncer"));
-    run(
-        site,
-        &format!("guideway apply --wait -f {}", write(site, "check.yaml", &guide[1])),
+    let without_login = guide[0].replace(" --check-secret db-check", "");
+    let advice = run(site, &without_login);
+    assert!(
+        advice.contains("--check-secret") && advice.contains("log_connections = 0"),
+        "{advice}"
     );
+    let login = serde_json::json!({"username": "guideway", "password": "probe"});
+    site.lab
+        .api(1)
+        .apply(&guideway_chaos_tests::manifest::check_secret("db-check", &login));
+    run(site, &guide[0]);
     let wait_health = |wanted: &str| {
         wait::until(wanted, || {
             let table = site

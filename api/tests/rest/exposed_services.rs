@@ -184,3 +184,30 @@ async fn a_service_needs_an_address_unless_priorities_choose_a_pool() {
         .expect(200);
     patch(&client, "db", json!({"idleTimeout": "1m"})).await.expect(200);
 }
+
+#[tokio::test]
+async fn the_interval_and_the_secret_stay_for_as_long_as_the_check_can_have_them() {
+    let server = Server::start().await;
+    let client = Client::new(server.address);
+    patch(&client, "db", json!({"ports": [5432], "endpoints": ["10.0.0.1"]}))
+        .await
+        .expect(201);
+    patch(&client, "db", json!({"singleWriter": true})).await.expect(422);
+    for (change, expected) in [
+        (
+            json!({"singleWriter": true, "check": "postgresql", "checkInterval": "5s", "checkSecret": "a"}),
+            json!(["5s", "a"]),
+        ),
+        (json!({"idleTimeout": "1m"}), json!(["5s", "a"])),
+        (json!({"checkSecret": "b"}), json!(["5s", "b"])),
+        (json!({"check": "http:/primary"}), json!(["5s", null])),
+        (json!({"checkInterval": null}), json!([null, null])),
+    ] {
+        let spec = &patch(&client, "db", change.clone()).await.expect(200)["spec"];
+        assert_eq!(
+            json!([spec["checkInterval"], spec["checkSecret"]]),
+            expected,
+            "{change}"
+        );
+    }
+}

@@ -153,7 +153,9 @@ impl MixedCluster {
             [from; 3]
         );
         let output = self.under_writes(2, |cluster| {
-            wait::until("finalizing", || cluster.guideway(1, "cluster finalize"))
+            wait::until("finalizing", || {
+                cluster.guideway(1, "cluster finalize --accept-changes")
+            })
         });
         let expected = match to > from {
             true => format!("cluster level raised from {from} to {to}"),

@@ -78,6 +78,7 @@ fn drains_and_health() {
             [
                 Cluster::case(crate::single_writer::switchover::it_waits_for_a_slow_check),
                 Cluster::case(crate::single_writer::switchover::a_signal_ends_the_command_before_the_writer_returns),
+                Cluster::case(crate::single_writer::switchover::the_command_ends_with_a_killed_switchover),
                 Cluster::case(slow_start::added_endpoint_ramps_up_in_steps),
                 Cluster::case(slow_start::recovered_endpoint_starts_slowly),
                 Cluster::case(health::down_endpoint_is_skipped_until_it_recovers),

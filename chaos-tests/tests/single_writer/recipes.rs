@@ -64,9 +64,7 @@ pub(crate) fn deposed_redis_master_gets_no_write(site: &mut Site) {
             "num-slaves\n1\nnum-other-sentinels\n2",
         );
     }
-    let mut secret = manifest::tls_secret("sentinel", "", "");
-    secret.as_object_mut().expect("an object").remove("data");
-    (secret["type"], secret["stringData"]) = (json!("guideway.dev/health-check"), json!({"password": "guideway"}));
+    let secret = manifest::check_secret("sentinel", &json!({"password": "guideway"}));
     site.lab.api(1).apply(&secret);
     apply_recipe(site, "docs/protocols/redis.md");
     wait_for_writer(site, 1, "redis", |number| number == FIRST);

@@ -10,8 +10,27 @@ use guideway_plan::health::{Data, SecretKey};
 pub struct Credentials {
     /// The values that probes send.
     pub values: BTreeMap<SecretKey, Vec<u8>>,
+    /// The login of a database check.
+    pub login: Login,
     /// The client certificate with its key.
     pub certificate: Option<ServerCertificate>,
+}
+
+/// A database user.
+#[derive(Default)]
+pub struct Login {
+    /// Defaults to `guideway`, and for Redis to its default user.
+    pub username: Option<String>,
+    /// May be empty.
+    pub password: Vec<u8>,
+    /// Defaults to `postgres` for PostgreSQL, and to none for MySQL.
+    pub database: Option<String>,
+}
+
+impl Login {
+    pub(crate) fn user(&self) -> &str {
+        self.username.as_deref().unwrap_or("guideway")
+    }
 }
 
 impl Credentials {

@@ -26,7 +26,7 @@ pub mod metrics;
 mod probe;
 mod prober;
 
-pub use credentials::Credentials;
+pub use credentials::{Credentials, Login};
 pub use probe::parse_responses;
 pub use probe::{Sources, mysql_refusal};
 pub use prober::{Config, Prober};

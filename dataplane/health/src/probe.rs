@@ -1,13 +1,16 @@
 //! Sends one health check probe.
 
+mod database;
 mod datagram;
 mod grpc;
 pub(crate) mod handshakes;
 mod http;
 mod mysql;
 mod ntp;
+mod postgresql;
 mod proxy_header;
 mod quic;
+mod redis;
 mod send_expect;
 mod sockets;
 mod steps;
@@ -17,7 +20,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use guideway_plan::health::{Check, CheckTarget, Probe, TlsProbe};
+use guideway_plan::health::{Check, CheckTarget, Engine, Probe, TlsProbe};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
@@ -79,14 +82,21 @@ enum Failure {
     Tls { target: SocketAddr, source: io::Error },
     #[error("{target} sent an invalid MySQL handshake")]
     NotMySql { target: SocketAddr },
-    #[error("{target} denied the login of user guideway with MySQL error {code}: {message}")]
-    GaleraLogin {
+    #[error("{target} denied the login of user {user}; {remedy}: {message}")]
+    Denied {
         target: SocketAddr,
-        code: u16,
+        user: String,
         message: String,
+        remedy: &'static str,
     },
+    #[error("{target} answered with an error: {message}")]
+    Database { target: SocketAddr, message: String },
+    #[error("{target} is a read-only replica")]
+    ReadOnly { target: SocketAddr },
+    #[error("{target} takes writes, so it is no replica")]
+    Writable { target: SocketAddr },
     #[error("{target} does not offer TLS; give the server a certificate, or remove tls from the check")]
-    NoMySqlTls { target: SocketAddr },
+    NoTls { target: SocketAddr },
     #[error("{target} is not synced with a primary Galera component: its state is {state:?}")]
     GaleraState { target: SocketAddr, state: String },
     #[error("{target} rejected the connection with MySQL error {code}: {message}")]
@@ -125,6 +135,10 @@ impl Failure {
         match &self {
             Failure::Local { .. } => Found::Nothing(self.to_string()),
             Failure::Connect { .. } | Failure::Timeout { .. } => Found::Unreachable(self.to_string()),
+            // A datagram got an ICMP error.
+            Failure::Broken { source, .. } if source.kind() == io::ErrorKind::ConnectionRefused => {
+                Found::Unreachable(self.to_string())
+            }
             Failure::Broken { .. }
             | Failure::Closed { .. }
             | Failure::NotExpected { .. }
@@ -137,8 +151,11 @@ impl Failure {
             | Failure::Tls { .. }
             | Failure::NotMySql { .. }
             | Failure::MySql { .. }
-            | Failure::GaleraLogin { .. }
-            | Failure::NoMySqlTls { .. }
+            | Failure::Denied { .. }
+            | Failure::Database { .. }
+            | Failure::ReadOnly { .. }
+            | Failure::Writable { .. }
+            | Failure::NoTls { .. }
             | Failure::GaleraState { .. }
             | Failure::Body { .. }
             | Failure::Digest { .. }
@@ -235,7 +252,7 @@ pub async fn mysql_refusal(source: SocketAddr, target: SocketAddr, limit: Durati
     socket.set_zero_linger()?;
     socket.bind(source)?;
     let mut stream = timeout(limit, socket.connect(target)).await??;
-    match timeout(limit, mysql::check_login(&mut stream, target)).await? {
+    match timeout(limit, mysql::attempt_login(&mut stream, target)).await? {
         Ok(()) => Ok(None),
         Err(Failure::MySql { code, message, .. }) if HOST_REFUSED.contains(&code) => Ok(Some(message)),
         Err(failure) => Err(io::Error::other(failure)),
@@ -265,16 +282,13 @@ async fn run(cx: Context<'_>) -> Result<(), Failure> {
         (Probe::Ntp, _) => Box::pin(ntp::ask_time(target, sockets.sources, check.proxy)).await,
         (Probe::Steps(steps), _) => Box::pin(steps::run(cx, steps)).await,
         (Probe::Tls(tls), _) => Box::pin(run_over_tls(cx, tls)).await,
-        (Probe::Galera, _) => Box::pin(mysql::check_galera(cx)).await,
-        (Probe::Tcp(_) | Probe::Http(_) | Probe::MySql | Probe::Grpc(_), Some(tls)) => {
-            Box::pin(run_over_tls(cx, tls)).await
-        }
-        (Probe::Tcp(_) | Probe::Http(_) | Probe::MySql | Probe::Grpc(_), None) => {
+        (Probe::MySql, _) => Box::pin(database::run(cx, &database::anonymous(Engine::MySql))).await,
+        (Probe::Galera, _) => Box::pin(database::run(cx, &database::anonymous(Engine::Galera))).await,
+        (Probe::Database(probe), _) => Box::pin(database::run(cx, probe)).await,
+        (Probe::Tcp(_) | Probe::Http(_) | Probe::Grpc(_), Some(tls)) => Box::pin(run_over_tls(cx, tls)).await,
+        (Probe::Tcp(_) | Probe::Http(_) | Probe::Grpc(_), None) => {
             let mut stream = cx.connect(server_sends_first(&check.probe)).await?;
-            match check.probe {
-                Probe::MySql => mysql::check_login(&mut stream, target).await?,
-                _ => exchange(cx, &mut stream).await?,
-            }
+            exchange(cx, &mut stream).await?;
             if matches!(&check.probe, Probe::Tcp(exchanges) if !exchanges.is_empty()) {
                 // A server that reads a FIN before the reset logs no error. It may have closed first.
                 stream.shutdown().await.ok();
@@ -307,6 +321,7 @@ async fn exchange(cx: Context<'_>, stream: &mut dyn Stream) -> Result<(), Failur
         Probe::Tls(_)
         | Probe::MySql
         | Probe::Galera
+        | Probe::Database(_)
         | Probe::Udp(_)
         | Probe::Dns(_)
         | Probe::Quic
@@ -319,8 +334,7 @@ async fn exchange(cx: Context<'_>, stream: &mut dyn Stream) -> Result<(), Failur
 
 /// Whether the server sends first in this probe.
 fn server_sends_first(probe: &Probe) -> bool {
-    matches!(probe, Probe::MySql)
-        || matches!(probe, Probe::Tcp(exchanges) if exchanges.first().is_some_and(|first| first.send.is_empty()))
+    matches!(probe, Probe::Tcp(exchanges) if exchanges.first().is_some_and(|first| first.send.is_empty()))
 }
 
 impl Context<'_> {

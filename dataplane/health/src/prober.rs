@@ -22,7 +22,7 @@ use self::tasks::Tasks;
 use crate::Credentials;
 use crate::core::schedule::{Finding, Found, Schedule, Turn};
 use crate::metrics::Metrics;
-use crate::probe::handshakes::{Handshake, is_only_handshake};
+use crate::probe::handshakes::Handshake;
 use crate::probe::{self, Sockets, Sources};
 
 /// A probe that is sent this much after it was due is late.
@@ -268,7 +268,7 @@ impl Prober {
             if probe.late > LATE && probe.late <= uncounted {
                 self.inner.metrics.late();
             }
-            if is_only_handshake(&probe.watched.check) {
+            if probe.watched.check.is_only_handshake() {
                 match Handshake::start(&probe.watched, &self.inner.sockets) {
                     Ok(handshake) => handshakes.push((probe, handshake)),
                     Err(found) => done.push((probe, found)),

@@ -24,6 +24,7 @@ impl Flows {
     /// or by an incremental sweep.
     pub(crate) fn adopt(&mut self, ring: &mut Option<Reactor>, change: &PlanChange) {
         let plan = &change.plan;
+        self.state.stats.flush();
         self.state.stats.generation = u32::try_from(plan.generation).unwrap_or(u32::MAX);
         let mut changed = false;
         for index in 0..self.state.listeners.slots() {

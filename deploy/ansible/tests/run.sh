@@ -139,7 +139,7 @@ upgrades_in_place() {
   local before
   before=$(pids)
   package 2
-  source="guideway_repository: 'http://192.0.2.254', guideway_version: '$version', guideway_finalize: true"
+  source="guideway_repository: 'http://192.0.2.254', guideway_version: '$version', guideway_finalize: true, guideway_accept_changes: true"
   gpg --quiet --batch --passphrase '' --quick-generate-key other@example.com ed25519
   gpg --armor --export other@example.com >"$work/other.asc"
   inventory 3 "$source, guideway_repository_key: $work/other.asc"

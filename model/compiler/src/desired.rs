@@ -96,6 +96,11 @@ struct DesiredShare {
 }
 
 impl DesiredPool {
+    /// The health settings of each backendRef that has any.
+    pub fn exclusions(&self) -> impl Iterator<Item = &Exclusion> {
+        self.refs.iter().filter_map(|wanted| wanted.health.as_ref())
+    }
+
     /// The pool's health-check targets.
     pub fn check_targets(&self) -> BTreeSet<CheckTarget> {
         let mut watched = BTreeSet::new();
@@ -159,8 +164,7 @@ impl DesiredPool {
 
     /// The endpoints whose TCP sessions must be closed, ascending: some of those in `lost`, and those that a quorum has deposed.
     pub fn closing(&self, lost: &BTreeSet<CheckTarget>) -> Arc<[SocketAddr]> {
-        let closes = self.refs.iter().filter_map(|wanted| wanted.health.as_ref());
-        let closes: Vec<&Exclusion> = closes.filter(|health| health.closes).collect();
+        let closes: Vec<&Exclusion> = self.exclusions().filter(|health| health.closes).collect();
         let checks = |watched: &CheckTarget| {
             closes
                 .iter()

@@ -273,7 +273,7 @@ impl<'a> Entries<'a> {
         let has_threshold = share
             .health
             .as_ref()
-            .is_some_and(|health| health.panic_percent.is_some());
+            .is_some_and(|health| health.panic_percent.is_some_and(|percent| percent > 0));
         has_threshold && self.record.health.down.binary_search(&address).is_ok()
     }
 

@@ -12,14 +12,13 @@ use guideway_maglev::Target;
 use guideway_plan::plan::Upstream;
 use guideway_resources::kind::Kind;
 use guideway_resources::level;
-use guideway_resources::meta::ObjectMeta;
 use guideway_resources::name::Name;
 use guideway_resources::probe::{Exclusion, Passive, SecretScope};
 use guideway_resources::resource::{
-    AnyRoute, Backend, BackendRef, BackendStandby, Failback, HealthCheck, PassiveHealthCheck, StandbyMode,
+    AnyRoute, Backend, BackendRef, BackendStandby, CheckContext, Failback, HealthCheck, PassiveHealthCheck, StandbyMode,
 };
 use guideway_resources::sealing::Sealer;
-use guideway_resources::settings::ProxyVersion;
+use guideway_resources::settings::BackendSettings;
 use guideway_status::backend_ref::{Referent, resolve};
 use guideway_status::endpoints::endpoints;
 use guideway_status::{backend_tls, backend_traffic};
@@ -231,7 +230,7 @@ fn share(
     if let Some(policy) = backend_traffic::policies(state, route, &referent).merged() {
         settings.refusals = guideway_resources::fields::backend_refusals(&policy.spec);
     }
-    let (exclusion, health) = checks(state, route, &referent, settings.proxy.map(|proxy| proxy.version)).unzip();
+    let (exclusion, health) = checks(state, route, &referent, &settings).unzip();
     let (exclusion, health) = (exclusion.flatten(), health.as_deref());
     let mut share = Share {
         weight: u64::from(backend.weight),
@@ -284,12 +283,12 @@ fn share(
     Ok(share)
 }
 
-/// The checks of a backendRef whose endpoints expect this PROXY version, and the settings that they come from.
+/// The checks of a backendRef whose sessions have these settings, and the `healthCheck` that they come from.
 fn checks<'a>(
     state: &'a dyn CompilerView,
     route: &AnyRoute<'a>,
     referent: &Referent<'a>,
-    proxy: Option<ProxyVersion>,
+    settings: &BackendSettings,
 ) -> Option<(Option<Exclusion>, Cow<'a, HealthCheck>)> {
     let (health, owner) = backend_traffic::health(state, route, referent).unzip();
     let node_port_check = match referent {
@@ -298,26 +297,31 @@ fn checks<'a>(
     };
     let health = node_port_check.map(Cow::Owned).or(health.map(Cow::Borrowed))?;
     let owner = owner.unwrap_or(route.metadata);
-    Some((exclusion(state, referent, &health, owner, proxy), health))
+    let cx = CheckContext {
+        level: state.level(),
+        proxy: settings.proxy.map(|proxy| proxy.version),
+        secrets: SecretScope {
+            namespace: owner.namespace.clone(),
+            source: guideway_resources::mirror::source_of(owner).map(str::to_owned),
+        },
+        elects_writer: matches!(referent, Referent::Backend(backend, _) if writer::follows_checks(backend)),
+        retries: settings.retry_timeout.is_some(),
+    };
+    Some((exclusion(state, referent, &health, &cx), health))
 }
 
-/// The health settings of a backendRef, with those of its single endpoints. `owner` is the object that has `health`.
+/// The health settings of a backendRef, with those of its single endpoints.
 fn exclusion(
     state: &dyn CompilerView,
     referent: &Referent<'_>,
     health: &HealthCheck,
-    owner: &ObjectMeta,
-    proxy: Option<ProxyVersion>,
+    cx: &CheckContext,
 ) -> Option<Exclusion> {
-    let secrets = SecretScope {
-        namespace: owner.namespace.clone(),
-        source: guideway_resources::mirror::source_of(owner).map(str::to_owned),
-    };
-    let mut exclusion = health.exclusion(proxy, &secrets)?;
+    let mut exclusion = health.exclusion(cx)?;
     if let Referent::Backend(backend, _) = referent {
         for endpoint in &backend.spec.endpoints {
             let Some(own) = &endpoint.health_check else { continue };
-            let check = Arc::new(health.check_for(own, proxy, &secrets)?);
+            let check = Arc::new(health.check_for(own, cx)?);
             for address in state.addresses_of_endpoint(endpoint) {
                 exclusion
                     .by_endpoint

@@ -2,7 +2,9 @@
 
 use std::sync::LazyLock;
 
+use guideway_resources::resource::ActiveHealthCheckType;
 use guideway_resources::{Kind, fields};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 /// The values of `healthCheck.active.type` that need no settings. UDP needs a request to send.
@@ -79,13 +81,31 @@ pub(crate) fn shown(health: &Value) -> Option<String> {
 }
 
 impl Check {
-    /// How to keep the probes out of the server's log, or within its limits.
-    pub(crate) fn log_advice(&self) -> &'static [&'static str] {
+    fn active_type(&self) -> Option<ActiveHealthCheckType> {
+        ActiveHealthCheckType::deserialize(&self.manifest(&[])?["active"]["type"]).ok()
+    }
+
+    pub(crate) fn has_probe(&self) -> bool {
+        self.manifest(&[]).is_some_and(|health| health["active"].is_object())
+    }
+
+    pub(crate) fn logs_in(&self) -> bool {
+        self.active_type().is_some_and(|kind| kind.engine().is_some())
+    }
+
+    /// The settings that servers need for the check, and how to keep the probes out of their logs.
+    pub(crate) fn advice(&self, needs_login: bool) -> &'static [&'static str] {
+        const PGBOUNCER: &str = "PgBouncer logs every probe. To stop that, set in pgbouncer.ini: log_connections = 0, log_disconnections = 0";
         match self {
+            Check::Plain("PostgreSQL") if needs_login => &[PGBOUNCER],
             Check::Plain("PostgreSQL") => &[
                 "The check begins a login as `guideway`, which is not logged if pg_hba.conf asks the nodes for a password.",
                 "If it trusts them, run on the server: CREATE ROLE guideway LOGIN;",
+                PGBOUNCER,
             ],
+            Check::Plain("MySQL") if needs_login => {
+                &["A replica must have read_only = ON, or the check takes it for a primary."]
+            }
             Check::Plain("MySQL") => &[
                 "The check logs in as `guideway`. To keep that out of the server's log, run there: CREATE USER guideway@'%';",
                 "With require_secure_transport, run on MariaDB instead: SET GLOBAL log_warnings = 1;",
@@ -94,7 +114,7 @@ impl Check {
                 &["Mosquitto logs every probe. To stop that, add to mosquitto.conf: connection_messages false"]
             }
             Check::Plain("NTP") => &[
-                "Each node probes twice a second. Exempt the nodes from rate limits: `limited` in ntpd, `ratelimit` in chrony.",
+                "Each node probes every two seconds. Exempt the nodes from rate limits: `limited` in ntpd, `ratelimit` in chrony.",
             ],
             _ => &[],
         }

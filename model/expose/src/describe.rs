@@ -43,6 +43,8 @@ pub fn describe(name: &str, objects: &[Value]) -> Option<Spec> {
         quic: stored::has_quic(gateway),
         addresses: stored::strings(items(&gateway["addresses"]).map(|address| &address["value"])),
         check: check::shown(&backend["healthCheck"]),
+        check_interval: text(&backend["healthCheck"]["active"]["interval"]),
+        check_secret: text(&backend["healthCheck"]["active"]["secretRef"]["name"]),
         close_on_down: backend["healthCheck"]["sessionsOnDown"] == "Close",
         forwarding: serde_json::from_value(policy["forwarding"]["mode"].clone()).ok(),
         preserve_client_address: policy["forwarding"]["preserveClientAddress"] == true,

@@ -158,6 +158,12 @@ impl Service {
                 "closeOnDown",
                 "needs TCP and an active health check; give another spec.check, or reset it",
             ),
+            _ if self.check_interval.is_some() && !self.check.as_ref().is_some_and(Check::has_probe) => {
+                ("checkInterval", "needs an active health check; give another spec.check")
+            }
+            _ if self.check_secret.is_some() && !self.check.as_ref().is_some_and(Check::logs_in) => {
+                ("checkSecret", "needs spec.check postgresql, mysql, galera or redis")
+            }
             1 => return None,
             count if count > BTreeSet::from_iter(&self.ports).len() => ("ports", "has a port twice"),
             _ if is_tls || self.single_writer => ("ports", "must be one port with spec.hostnames or spec.singleWriter"),

@@ -104,6 +104,8 @@ struct Service {
     quic: bool,
     addresses: Vec<String>,
     check: Option<Check>,
+    check_interval: Option<String>,
+    check_secret: Option<String>,
     close_on_down: bool,
     forwarding: Option<Forwarding>,
     preserve_client_address: bool,

@@ -55,6 +55,12 @@ impl Service {
             &self.backend_endpoints(),
             check.manifest(&self.hostnames),
         );
+        if let Some(interval) = &self.check_interval {
+            backend["spec"]["healthCheck"]["active"]["interval"] = json!(interval);
+        }
+        if let Some(name) = &self.check_secret {
+            backend["spec"]["healthCheck"]["active"]["secretRef"] = json!({ "name": name });
+        }
         if self.close_on_down {
             backend["spec"]["healthCheck"]["sessionsOnDown"] = json!("Close");
         }

@@ -1,6 +1,8 @@
 //! Well-known ports whose servers need more than the defaults.
 
-use crate::{Forwarding, Service};
+use serde_json::Value;
+
+use crate::{Error, Forwarding, Service, check, invalid};
 
 /// The setting that a server needs in its service.
 #[derive(Clone, Copy)]
@@ -9,8 +11,8 @@ enum Need {
     ClientAddress,
     /// One server for all connections of a client.
     Affinity,
-    /// A step on the server, or in a manifest.
-    Guide,
+    /// A check that can run a query.
+    Login,
 }
 
 const KNOWN: [(u16, Need, &str); 5] = [
@@ -36,24 +38,52 @@ const KNOWN: [(u16, Need, &str); 5] = [
     ),
     (
         6432,
-        Need::Guide,
-        "PgBouncer answers logins while its database is down, and logs each. The manual's guide to PgBouncer has a check that runs a query.",
+        Need::Login,
+        "PgBouncer answers logins while its database is down, so only a query shows its health. Add --check postgresql and --check-secret.",
     ),
 ];
 
+/// The ports of databases, and the checks that find their primary.
+const DATABASES: [(u16, &str); 4] = [
+    (3306, "mysql or galera"),
+    (5432, "postgresql"),
+    (6379, "redis"),
+    (6432, "postgresql"),
+];
+
 impl Service {
+    fn has_port(&self, port: u16) -> bool {
+        self.ports.contains(&port) || self.endpoints.iter().any(|endpoint| endpoint["port"] == port)
+    }
+
+    /// Refuses to make a database a single writer by the default check, which a replica passes too.
+    pub(crate) fn check_writer_port(&self, backend: &Value) -> Result<(), Error> {
+        let is_default =
+            backend.is_null() || check::shown(&backend["spec"]["healthCheck"]).is_some_and(|check| check == "tcp");
+        match DATABASES
+            .into_iter()
+            .find(|(port, _)| is_default && self.has_port(*port))
+        {
+            Some((port, check)) => Err(invalid(
+                "check",
+                format!(
+                    "is required with spec.singleWriter on port {port}, because a replica accepts connections too; use spec.check {check}, with spec.checkSecret"
+                ),
+            )),
+            None => Ok(()),
+        }
+    }
+
     /// One line for each need that the service's ports, or those of its endpoints, suggest and that it does not meet.
     pub(crate) fn port_advice(&self) -> impl Iterator<Item = &'static str> {
         let is_met = |need| match need {
             Need::ClientAddress => self.preserve_client_address || self.forwarding == Some(Forwarding::DirectReturn),
             Need::Affinity => self.affinity || self.affinity_group.is_some() || self.endpoints.len() < 2,
-            Need::Guide => false,
+            Need::Login => self.check_secret.is_some(),
         };
-        let has =
-            |port: u16| self.ports.contains(&port) || self.endpoints.iter().any(|endpoint| endpoint["port"] == port);
         let unmet = KNOWN
             .into_iter()
-            .filter(move |(port, need, _)| has(*port) && !is_met(*need));
+            .filter(move |(port, need, _)| self.has_port(*port) && !is_met(*need));
         unmet.map(|(.., line)| line)
     }
 }

@@ -63,6 +63,12 @@ pub struct Spec {
     /// The health check, as `guideway expose --check` takes it, such as `postgresql` or `http:/healthz`. Default: tcp, or passive for UDP.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check: Option<String>,
+    /// The time between probes. Default: 2s, or 500ms for the check tcp.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub check_interval: Option<String>,
+    /// The Secret that the check postgresql, mysql, galera or redis logs in with.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub check_secret: Option<String>,
     /// Closes the TCP connections of an endpoint when it fails its health check.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub close_on_down: bool,
@@ -94,6 +100,8 @@ pub enum Setting {
     Standby,
     Addresses,
     Check,
+    CheckInterval,
+    CheckSecret,
     CloseOnDown,
     Forwarding,
     PreserveClientAddress,
@@ -149,6 +157,8 @@ impl Service {
             quic: switch("quic")?,
             addresses: list(spec, "addresses", not_empty)?,
             check: text(spec, "check", check::parse)?,
+            check_interval: text(spec, "checkInterval", duration)?,
+            check_secret: text(spec, "checkSecret", not_empty)?,
             close_on_down: switch("closeOnDown")?,
             forwarding: field(spec, "forwarding", "Auto, Proxy, NAT or DirectReturn")?,
             preserve_client_address: switch("preserveClientAddress")?,

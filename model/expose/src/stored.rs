@@ -94,8 +94,13 @@ impl Service {
         let is_required = |one: &&Value| one["kind"] == "Backend" || one["kind"] == "Gateway";
         let has_name = |one: &&Value| one["metadata"]["name"] == self.name.as_str();
         self.check_names(objects.iter().filter(is_required).filter(has_name))?;
+        let is_new_writer =
+            self.single_writer && self.check.is_none() && stored.backend["spec"]["singleWriter"].is_null();
         self.fill_omitted(&stored)?;
         self.complete()?;
+        if is_new_writer {
+            self.check_writer_port(stored.backend)?;
+        }
         let wanted = self.objects();
         let is_wanted = |object: &Value| {
             wanted
@@ -111,7 +116,11 @@ impl Service {
         let endpoints = self.backend_endpoints();
         let removed =
             items(&stored.backend["spec"]["endpoints"]).filter(|old| !endpoints.iter().any(|one| overlap(one, old)));
-        let advice = self.check.iter().flat_map(Check::log_advice).copied();
+        let advice = self
+            .check
+            .iter()
+            .flat_map(|check| check.advice(self.check_secret.is_some() || self.single_writer))
+            .copied();
         let advice = self.port_advice().chain(advice).filter(|_| stored.backend.is_null());
         Ok(Plan {
             deletions: obsolete.map(identity).collect(),
@@ -154,6 +163,14 @@ impl Service {
             let mode = serde_json::from_value(stored.policy["spec"]["forwarding"]["mode"].clone()).ok();
             let mode = self.forwarding.or(mode.filter(|_| keeps(Setting::Forwarding)));
             self.check = Some(check(self, stored.backend, mode, &stored.hostnames()));
+        }
+        let kept = |setting, value: &Value| value.as_str().filter(|_| keeps(setting)).map(str::to_owned);
+        let active = &backend["healthCheck"]["active"];
+        if self.check_interval.is_none() && self.check.as_ref().is_some_and(Check::has_probe) {
+            self.check_interval = kept(Setting::CheckInterval, &active["interval"]);
+        }
+        if self.check_secret.is_none() && self.check.as_ref().is_some_and(Check::logs_in) {
+            self.check_secret = kept(Setting::CheckSecret, &active["secretRef"]["name"]);
         }
         Ok(())
     }
@@ -274,9 +291,18 @@ fn check(service: &Service, backend: &Value, mode: Option<Forwarding>, stored_ho
         service.default_check(mode),
         own_spec(backend).get("healthCheck").cloned(),
     );
-    // That field follows `closeOnDown`.
-    if let Some(fields) = stored.as_mut().and_then(Value::as_object_mut) {
-        fields.shift_remove("sessionsOnDown");
+    // Other fields of the request set these.
+    for (parent, name) in [
+        ("", "sessionsOnDown"),
+        ("/active", "interval"),
+        ("/active", "secretRef"),
+    ] {
+        if let Some(fields) = stored
+            .as_mut()
+            .and_then(|stored| stored.pointer_mut(parent)?.as_object_mut())
+        {
+            fields.shift_remove(name);
+        }
     }
     // The passive check that UDP has by default cannot work with DirectReturn.
     let is_passive = stored == Check::Passive.manifest(&[]);

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 pub use self::passive::{Ejection, EjectionCause};
 pub use guideway_resources::probe::{
-    AgentProbe, Check, CheckOptions, CheckTarget, Data, DnsProbe, Exchange, Expectation, GrpcProbe, HttpProbe, Passive,
-    Pattern, Probe, SecretKey, SecretScope, Step, TlsProbe, Trust,
+    AgentProbe, Check, CheckOptions, CheckTarget, Data, DatabaseProbe, DatabaseRole, DnsProbe, Engine, Exchange,
+    Expectation, GrpcProbe, HttpProbe, Passive, Pattern, Probe, SecretKey, SecretScope, Step, TlsProbe, Trust,
 };
 
 /// One node's local health status of a target.

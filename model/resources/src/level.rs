@@ -107,3 +107,7 @@ pub const DRAIN_TARGETS: u32 = 11;
 
 /// From this level on, a revision that deletes a Gateway also records the Bans that go with it.
 pub const BANS_OF_SERVICES: u32 = 11;
+
+/// From this level on, a Backend whose endpoints are all down refuses clients, probes are gentler and more patient, and the database
+/// checks log in. A new endpoint's first result is recorded.
+pub const SAFE_CHECKS: u32 = 11;

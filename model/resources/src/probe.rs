@@ -1,5 +1,6 @@
 //! Health check settings, in the form that nodes run.
 
+mod database;
 mod effect;
 mod options;
 mod step;
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::meta::is_default;
 use crate::settings::ProxyVersion;
 
+pub use self::database::{DatabaseProbe, DatabaseRole, Engine};
 pub use self::effect::Exclusion;
 pub use self::options::{AgentProbe, CheckOptions, SecretScope};
 pub use self::step::{Data, Expectation, Pattern, SecretKey, Step};
@@ -61,6 +63,22 @@ impl Check {
         }
     }
 
+    /// The name of the Secret that the probe logs in with.
+    pub fn login_secret(&self) -> Option<&String> {
+        match &self.probe {
+            Probe::Database(database) => database.secret.as_ref(),
+            _ => None,
+        }
+    }
+
+    /// Whether the probe passes as soon as its connection is established. The server process never sees such a probe.
+    pub fn is_only_handshake(&self) -> bool {
+        matches!(&self.probe, Probe::Tcp(exchanges) if exchanges.is_empty())
+            && self.proxy.is_none()
+            && self.options.tls.is_none()
+            && self.options.secrets.is_none()
+    }
+
     /// The Secret keys whose values the probe sends.
     pub fn secret_keys(&self) -> Vec<&SecretKey> {
         match &self.probe {
@@ -83,6 +101,7 @@ impl Check {
             | Probe::Tls(_)
             | Probe::MySql
             | Probe::Galera
+            | Probe::Database(_)
             | Probe::Sessions
             | Probe::Grpc(_)
             | Probe::Agent => Vec::new(),
@@ -119,6 +138,8 @@ pub enum Probe {
     Galera,
     /// Asks an NTP server for the time (RFC 5905).
     Ntp,
+    /// Logs in to a database, and runs a query.
+    Database(DatabaseProbe),
 }
 
 impl Probe {
@@ -136,6 +157,12 @@ impl Probe {
             Probe::Tls(_) => "TLS",
             Probe::MySql => "MySQL",
             Probe::Galera => "Galera",
+            Probe::Database(database) => match database.engine {
+                Engine::PostgreSql => "PostgreSQL",
+                Engine::MySql => "MySQL",
+                Engine::Galera => "Galera",
+                Engine::Redis => "Redis",
+            },
             Probe::Sessions => "Passive",
         }
     }
@@ -250,7 +277,13 @@ impl CheckTarget {
         let target = self.target();
         let mut targets = match &self.check.probe {
             Probe::Udp(_) | Probe::Dns(_) | Probe::Quic | Probe::Ntp | Probe::Sessions | Probe::Agent => Vec::new(),
-            Probe::Tcp(_) | Probe::Http(_) | Probe::Tls(_) | Probe::MySql | Probe::Galera | Probe::Grpc(_) => {
+            Probe::Tcp(_)
+            | Probe::Http(_)
+            | Probe::Tls(_)
+            | Probe::MySql
+            | Probe::Galera
+            | Probe::Database(_)
+            | Probe::Grpc(_) => {
                 vec![target]
             }
             Probe::Steps(steps) => {

@@ -108,11 +108,12 @@ pub use self::gateway::{
 };
 pub use self::gateway_class::{CONTROLLER_NAME, GatewayClass, GatewayClassSpec, GatewayClassStatus, SupportedFeature};
 pub use self::health_check::{
-    ActiveHealthCheck, ActiveHealthCheckType, AgentHealthCheck, DnsActiveHealthCheck, EndpointHealthCheck,
-    GrpcActiveHealthCheck, HealthCheck, HealthCheckCertificate, HealthCheckConnect, HealthCheckData, HealthCheckHeader,
-    HealthCheckMatch, HealthCheckOverrides, HealthCheckPayload, HealthCheckPayloadType, HealthCheckProxyProtocol,
-    HealthCheckStep, HttpActiveHealthCheck, HttpStatusRange, InitialHealthState, PassiveHealthCheck,
-    SecretKeyReference, SessionsOnDown, SlowStart, TcpActiveHealthCheck, TlsActiveHealthCheck, UdpActiveHealthCheck,
+    ActiveHealthCheck, ActiveHealthCheckType, AgentHealthCheck, CheckContext, DnsActiveHealthCheck,
+    EndpointHealthCheck, GrpcActiveHealthCheck, HealthCheck, HealthCheckCertificate, HealthCheckConnect,
+    HealthCheckData, HealthCheckHeader, HealthCheckMatch, HealthCheckOverrides, HealthCheckPayload,
+    HealthCheckPayloadType, HealthCheckProxyProtocol, HealthCheckSecret, HealthCheckStep, HttpActiveHealthCheck,
+    HttpStatusRange, InitialHealthState, PassiveHealthCheck, SecretKeyReference, SessionsOnDown, SlowStart,
+    TcpActiveHealthCheck, TlsActiveHealthCheck, UdpActiveHealthCheck,
 };
 pub use self::ip_address_pool::{
     AddressSharing, Announce, ApiCertificate, IpAddressPool, IpAddressPoolSpec, IpAddressPoolStatus, PoolPurpose,

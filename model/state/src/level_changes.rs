@@ -3,10 +3,11 @@
 //! A new default begins at a new cluster level if it refuses a client who is served today, sends one elsewhere, or changes a setting in
 //! force. Each such default has a function here, which names what it changes in one cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use guideway_resources::object::ObjectKey;
+use guideway_resources::probe::{DatabaseRole, Exclusion, Probe};
 use serde::{Deserialize, Serialize};
 
 use crate::serving::{Sources, settings_of, subject_owners};
@@ -32,7 +33,58 @@ impl fmt::Display for LevelChange {
 
 /// The changes that raising the cluster to `level` would make.
 pub fn level_changes(state: &State, level: u32) -> Vec<LevelChange> {
-    inherited_settings(state, &state.with_level(level.max(state.level())))
+    let after = state.with_level(level.max(state.level()));
+    [inherited_settings(state, &after), health_defaults(state, &after)].concat()
+}
+
+/// The health checks whose defaults change.
+fn health_defaults(before: &State, after: &State) -> Vec<LevelChange> {
+    let mut changes = Vec::new();
+    for route in subject_owners(before) {
+        let Some((today, then)) = before.desired_pool_of(&route).zip(after.desired_pool_of(&route)) else {
+            continue;
+        };
+        let pairs = today.exclusions().zip(then.exclusions());
+        let found = pairs.flat_map(|(old, new)| health_changes(old, new, today.candidates.is_some()));
+        let (what, remedies): (Vec<String>, Vec<String>) = BTreeSet::from_iter(found).into_iter().unzip();
+        changes.extend((!what.is_empty()).then(|| LevelChange {
+            object: route.to_string(),
+            change: what.join("; "),
+            remedy: format!("in its healthCheck, set {}", remedies.join(", and ")),
+        }));
+    }
+    changes
+}
+
+/// Each change, with the fields that prevent it.
+fn health_changes(old: &Exclusion, new: &Exclusion, has_writer: bool) -> Vec<(String, String)> {
+    let mut found = Vec::new();
+    if old.panic_percent != new.panic_percent && old.check.probe != Probe::Sessions && !has_writer {
+        found.push((
+            "it refuses clients while all endpoints are down".to_owned(),
+            "panicThreshold: 1".to_owned(),
+        ));
+    }
+    for (field, old, new) in [
+        ("interval", old.check.interval_ms, new.check.interval_ms),
+        ("timeout", old.check.timeout_ms, new.check.timeout_ms),
+    ] {
+        found.extend((old != new).then(|| {
+            (
+                format!("the {field} of its probes becomes {new}ms"),
+                format!("active.{field}: {old}ms"),
+            )
+        }));
+    }
+    if matches!(&new.check.probe, Probe::Database(probe) if probe.role == DatabaseRole::Primary)
+        && old.check.probe != new.check.probe
+    {
+        found.push((
+            "its check must log in and find a server that takes writes, or it has no writer".to_owned(),
+            "active.type: TCP until you can add active.secretRef".to_owned(),
+        ));
+    }
+    found
 }
 
 /// The settings that come into force once policies add up.

@@ -1,8 +1,7 @@
 //! DNS resolution results for endpoint names.
 //!
 //! Every node resolves the names itself. An address joins the replicated set as soon as one node finds it. It is
-//! removed once it has been absent for long enough, by each node's own clock, on every node that gets answers. So
-//! round-robin and split-horizon DNS cause no churn once all addresses have been seen.
+//! removed once every node that gets answers misses it, so split-horizon DNS causes no churn.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -44,7 +44,8 @@ pub(super) struct ExposeArgs {
     /// Standby endpoint, which takes traffic only while no endpoint of --to answers; repeatable
     #[arg(long = "standby", value_name = "HOST[:PORT]", value_parser = endpoint)]
     standbys: Vec<String>,
-    /// Send all connections to one healthy endpoint, in the order given, and never to two at once; needs a quorum of nodes
+    /// Send all connections to one healthy endpoint, in the order given, and never to two at once; needs a quorum of nodes. The checks
+    /// postgresql, mysql and redis then pass only on a server that takes writes
     #[arg(long, conflicts_with_all = ["udp", "quic"])]
     single_writer: bool,
     /// Balance UDP instead of TCP
@@ -71,6 +72,13 @@ pub(super) struct ExposeArgs {
     /// Default: tcp; with --udp passive, or none with DirectReturn
     #[arg(long, value_name = "TYPE", value_parser = check)]
     check: Option<String>,
+    /// Time between probes. Default: 2s, or 500ms for the check tcp
+    #[arg(long, value_name = "DURATION", value_parser = wait::duration_text)]
+    check_interval: Option<String>,
+    /// Secret of type guideway.dev/health-check that the check postgresql, mysql, galera or redis logs in with. Its keys are username,
+    /// password and optionally database
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    check_secret: Option<String>,
     /// Close the TCP connections of an endpoint when it fails its health check, so that their clients reconnect to another
     #[arg(long, conflicts_with = "udp")]
     close_on_down: bool,
@@ -122,6 +130,8 @@ enum Setting {
     #[serde(rename = "addresses")]
     Address,
     Check,
+    CheckInterval,
+    CheckSecret,
     CloseOnDown,
     Forwarding,
     PreserveClientAddress,

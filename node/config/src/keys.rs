@@ -355,8 +355,8 @@ pub(crate) const DNS_KEEP: Key = Key {
     name: "dns.keep",
     default: Some("\"60s\""),
     rule: "a duration such as \"60s\", from 1s to 1d",
-    meaning: "How long an address must be absent from this node's DNS responses before the node votes to remove it, \
-        or three times the TTL if that is longer.",
+    meaning: "For a name whose DNS responses are changing subsets, how long an address must be absent before this node votes \
+        to remove it, or three times the TTL if that is longer. Otherwise the first response without it suffices.",
 };
 
 pub(crate) const ACCESS_LOG_TO: Key = Key {

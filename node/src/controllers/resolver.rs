@@ -60,6 +60,7 @@ impl ResolverTask {
             {
                 answers.follow(state.namespaced_hostnames());
             }
+            client.set_has_peers(state.nodes().nth(1).is_some());
             for key in answers.start_due(now) {
                 let (lookup, handle) = abortable(look_up(&client, key.clone()));
                 lookups.push(lookup);

@@ -20,6 +20,7 @@ const probe: Field = {
     const before = get(spec, `${ACTIVE}.type`);
     set(spec, `${ACTIVE}.type`, type);
     // The API refuses the settings of another type.
+    if (type !== before) for (const name of ["secretRef", "role"]) set(spec, `${ACTIVE}.${name}`, undefined);
     const keepsTls = OVER_TLS.includes(type) && before !== "TLS";
     for (const other of CHECK_TYPES) if (other !== type && !(other === "TLS" && keepsTls)) set(spec, `${ACTIVE}.${other.toLowerCase()}`, undefined);
   },

@@ -46,7 +46,9 @@ fn main() {
     println!("upgraded node-2 again");
 
     workload.during(&mut nodes, None, |nodes| {
-        let said = wait::until("finalizing", || nodes[0].guideway(&["cluster", "finalize"]));
+        let said = wait::until("finalizing", || {
+            nodes[0].guideway(&["cluster", "finalize", "--accept-changes"])
+        });
         assert!(said.starts_with("cluster level raised"), "{said}");
         print!("{said}");
     });

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use guideway_plan::health::Probe;
+use guideway_plan::health::{DatabaseProbe, Engine as Database, Probe};
 use guideway_plan::plan::Pool;
 use guideway_plan::resource::ForwardingMode;
 
@@ -29,7 +29,14 @@ impl Inputs {
             let is_mysql = |endpoint| {
                 matches!(
                     service.entry(endpoint).and_then(|entry| service.probe(entry)),
-                    Some(Probe::MySql | Probe::Galera)
+                    Some(
+                        Probe::MySql
+                            | Probe::Galera
+                            | Probe::Database(DatabaseProbe {
+                                engine: Database::MySql | Database::Galera,
+                                ..
+                            })
+                    )
                 )
             };
             for (endpoint, listener) in keys(self, service, pool).filter(|(endpoint, _)| is_mysql(*endpoint)) {

@@ -3,7 +3,6 @@
 
 use std::net::SocketAddr;
 
-use guideway_plan::NodeId;
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::ClientSettings;
 use guideway_plan::resource::ForwardingMode;

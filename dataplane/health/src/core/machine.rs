@@ -71,7 +71,19 @@ impl Machine {
 
     /// The time between probe starts, which is shorter while the status is in transition.
     pub fn interval(&self, check: &Check) -> Duration {
-        let interval = Duration::from_millis(check.interval_ms).max(MIN_INTERVAL);
+        self.interval_from(check.interval_ms, check)
+    }
+
+    /// The same, after a probe that the server did not answer.
+    pub(super) fn unreachable_interval(&self, check: &Check) -> Duration {
+        self.interval_from(
+            check.options.unreachable_interval_ms.unwrap_or(check.interval_ms),
+            check,
+        )
+    }
+
+    fn interval_from(&self, interval_ms: u64, check: &Check) -> Duration {
+        let interval = Duration::from_millis(interval_ms).max(MIN_INTERVAL);
         let (configured_ms, default) = if self.streak > 0 || self.standing == LocalStatus::Unknown {
             (check.options.retry_interval_ms, interval / FAST_INTERVAL_DIVISOR)
         } else if self.standing == LocalStatus::Down {

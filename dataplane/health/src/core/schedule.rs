@@ -215,12 +215,15 @@ impl Schedule {
             }
             Found::Nothing(_) => false,
         };
+        let interval = match result {
+            Found::Unreachable(_) => target.machine.unreachable_interval(&watched.check),
+            Found::Passed | Found::Failed(_) | Found::Nothing(_) => target.machine.interval(&watched.check),
+        };
         target.last = Some(Finding {
             at: now,
             took: now.saturating_duration_since(since),
             found: result,
         });
-        let interval = target.machine.interval(&watched.check);
         let due = if changed && was_new {
             // Targets added together get their first probes in a burst, so spread them over the full interval now.
             since + self.random.part_of(interval)

@@ -7,7 +7,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use guideway_plan::health::{Check, CheckTarget, Probe};
+use guideway_plan::health::CheckTarget;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use socket2::SockRef;
@@ -22,15 +22,6 @@ pub(crate) struct Handshake {
     socket: std::net::TcpStream,
     target: SocketAddr,
     timeout_ms: u64,
-}
-
-/// Whether a check passes as soon as its connection is established.
-pub(crate) fn is_only_handshake(check: &Check) -> bool {
-    let options = &check.options;
-    matches!(&check.probe, Probe::Tcp(exchanges) if exchanges.is_empty())
-        && check.proxy.is_none()
-        && options.tls.is_none()
-        && options.secrets.is_none()
 }
 
 impl Handshake {
@@ -93,6 +84,7 @@ mod tests {
     use std::net::TcpListener;
     use std::sync::Arc;
 
+    use guideway_plan::health::{Check, Probe};
     use socket2::{Domain, Socket, Type};
 
     use super::*;
@@ -110,7 +102,7 @@ mod tests {
             probe: Probe::Tcp(Vec::new()),
             ..Check::passive()
         });
-        assert!(is_only_handshake(&check));
+        assert!(check.is_only_handshake());
         let [open, refused] = [listening.local_addr().ok(), closed_address].map(|endpoint| {
             let (endpoint, check) = (endpoint.expect("an address"), Arc::clone(&check));
             Handshake::start(&CheckTarget { endpoint, check }, &sockets).expect("a SYN")

@@ -1,24 +1,29 @@
 //! Probes of MySQL, MariaDB and Galera (MySQL documentation, "Connection Phase").
 //!
 //! ```text
-//!   server: greeting ─▶ user `guideway`, no password ─▶ server: OK ─▶ QUIT
-//!                                                    ├─ server: error, most often "access denied"
-//!                                                    └─ server: authentication switch ─▶ empty reply ─▶ (again)
+//!   server: greeting ─▶ user and password ─▶ server: OK ─▶ query ─▶ QUIT
+//!                                         ├─ server: error, most often "access denied"
+//!                                         └─ server: another plugin, or more data ─▶ the plugin's reply ─▶ (again)
 //! ```
 //!
-//! The Galera probe uses TLS if the server offers it, because its login must succeed under `require_secure_transport`.
-//!
-//! The probe always completes the handshake. The server counts an aborted handshake as a host error, and blocks the
-//! host after `max_connect_errors` in a row.
+//! The probe always completes the handshake, with a well-formed reply even if it has no password. The server counts an aborted or malformed
+//! handshake as a host error, and blocks the host after `max_connect_errors` in a row.
+
+mod authentication;
 
 use std::io;
 use std::net::SocketAddr;
 
-use guideway_plan::health::{TlsProbe, Trust};
+use guideway_plan::health::{Engine, TlsProbe};
+use mysql_common::io::ParseBuf;
+use mysql_common::packets::{AuthPlugin, AuthSwitchRequest, HandshakePacket};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use self::authentication::Authentication;
+use super::database::Answer;
 use super::{Context, Failure, MAX_RESPONSE_BYTES, Stream, tls};
+use crate::credentials::Login;
 
 /// Protocol version of every server since MySQL 3.21.
 const VERSION: u8 = 10;
@@ -31,8 +36,10 @@ const EOF: u8 = 0xfe;
 
 /// `COM_QUERY`. The statement needs no privilege, and also works on a server that has lost its peers.
 const GALERA_QUERY: &[u8] = b"\x03SHOW GLOBAL STATUS LIKE 'wsrep_local_state_comment'";
-/// Its result has a column count, two columns, a row and two EOFs.
-const MAX_RESULT_PACKETS: usize = 6;
+/// Aurora's replicas set only the second variable.
+const ROLE_QUERY: &[u8] = b"\x03SHOW GLOBAL VARIABLES WHERE Variable_name IN ('read_only', 'innodb_read_only')";
+/// A result has a column count, two columns, up to two rows and two EOFs.
+const MAX_RESULT_PACKETS: usize = 7;
 
 /// `ER_CON_COUNT_ERROR` and `ER_SERVER_SHUTDOWN`, which real clients would get too.
 const NOT_SERVING: [u16; 2] = [1040, 1053];
@@ -42,7 +49,8 @@ const MAX_ROUND_TRIPS: usize = 5;
 
 /// `CLIENT_LONG_PASSWORD`, `CLIENT_PROTOCOL_41`, `CLIENT_SECURE_CONNECTION` and `CLIENT_PLUGIN_AUTH`.
 const CAPABILITIES: u32 = 0x0008_8201;
-const CLIENT_SSL: u16 = 0x0800;
+const CLIENT_SSL: u32 = 0x0800;
+const CLIENT_CONNECT_WITH_DB: u32 = 0x0008;
 
 /// The start of a handshake response, which alone is an SSL request: the capabilities, packets up to 16 MiB, and UTF-8.
 fn response_header(capabilities: u32) -> Vec<u8> {
@@ -54,110 +62,170 @@ fn response_header(capabilities: u32) -> Vec<u8> {
 }
 
 /// Attempts to log in. The user need not exist.
-pub(super) async fn check_login(stream: &mut TcpStream, target: SocketAddr) -> Result<(), Failure> {
+pub(super) async fn attempt_login(stream: &mut TcpStream, target: SocketAddr) -> Result<(), Failure> {
     let greeting = read_greeting(stream, target).await?;
-    match log_in(stream, target, greeting.sequence_id, CAPABILITIES).await? {
-        Login::Accepted => quit(stream, target).await,
-        Login::Denied(_) => Ok(()),
-    }
+    converse(stream, target, &greeting, &Login::default(), Engine::MySql)
+        .await
+        .map(drop)
 }
 
-/// Passes if the server is synced with a primary component. One that is cut off from its peers admits logins, and fails every write.
-///
-/// TLS is mandatory if the check configures it. Otherwise any certificate is accepted, and a server whose TLS is too old for this
-/// client is asked again without it.
-pub(super) async fn check_galera(cx: Context<'_>) -> Result<(), Failure> {
-    if let Some(settings) = &cx.check.options.tls {
-        return connect_galera(cx, Some(settings)).await;
+pub(super) async fn ask(cx: Context<'_>, settings: Option<&TlsProbe>, engine: Engine) -> Result<Answer, Failure> {
+    let (target, login, mut stream) = (cx.target, &cx.credentials.login, cx.connect(true).await?);
+    let mut greeting = read_greeting(&mut stream, target).await?;
+    if let Some(settings) = settings.filter(|_| greeting.offers_tls) {
+        greeting.uses_tls = true;
+        send(
+            &mut stream,
+            target,
+            greeting.sequence_id,
+            &response_header(greeting.capabilities(login)),
+        )
+        .await?;
+        greeting.sequence_id = greeting.sequence_id.wrapping_add(1);
+        let mut stream = tls::handshake(cx, settings, stream).await?;
+        return converse(&mut stream, target, &greeting, login, engine).await;
     }
-    let unverified = TlsProbe {
-        server_name: None,
-        trust: Trust::Anyone,
-    };
-    match connect_galera(cx, Some(&unverified)).await {
-        Err(handshake @ Failure::Tls { .. }) => match connect_galera(cx, None).await {
-            Err(Failure::GaleraLogin { .. }) => Err(handshake),
-            result => result,
-        },
-        result => result,
+    if cx.check.options.tls.is_some() {
+        // The handshake must end, and the password must not be sent.
+        converse(&mut stream, target, &greeting, &Login::default(), engine)
+            .await
+            .ok();
+        return Err(Failure::NoTls { target });
     }
+    let answer = converse(&mut stream, target, &greeting, login, engine).await;
+    answer.inspect(|_| cx.sockets.release_stream(stream, target))
 }
 
-async fn connect_galera(cx: Context<'_>, settings: Option<&TlsProbe>) -> Result<(), Failure> {
-    let (target, mut stream) = (cx.target, cx.connect(true).await?);
-    let greeting = read_greeting(&mut stream, target).await?;
-    let Some(settings) = settings.filter(|_| greeting.offers_tls()) else {
-        let result = query_state(&mut stream, target, greeting.sequence_id, CAPABILITIES).await;
-        return match cx.check.options.tls {
-            Some(_) => Err(Failure::NoMySqlTls { target }),
-            None => result.inspect(|()| cx.sockets.release_stream(stream, target)),
+/// A Galera server that is cut off from its peers admits logins, and fails every write.
+async fn converse(
+    stream: &mut dyn Stream,
+    target: SocketAddr,
+    greeting: &Greeting,
+    login: &Login,
+    engine: Engine,
+) -> Result<Answer, Failure> {
+    if let Some(denial) = log_in(stream, target, greeting, login).await? {
+        return Ok(Answer::Denied(format!(
+            "MySQL error {}: {}",
+            denial.code(),
+            denial.message()
+        )));
+    }
+    if engine == Engine::Galera {
+        return match query(stream, target, GALERA_QUERY).await?.pop() {
+            Some(state) if state == "Synced" => Ok(Answer::Writable),
+            state => Err(Failure::GaleraState {
+                target,
+                state: state.unwrap_or_else(|| "off".to_owned()),
+            }),
         };
-    };
-    let capabilities = CAPABILITIES | u32::from(CLIENT_SSL);
-    send(
-        &mut stream,
-        target,
-        greeting.sequence_id,
-        &response_header(capabilities),
-    )
-    .await?;
-    let mut stream = tls::handshake(cx, settings, stream).await?;
-    query_state(&mut stream, target, greeting.sequence_id.wrapping_add(1), capabilities).await
+    }
+    match query(stream, target, ROLE_QUERY)
+        .await?
+        .iter()
+        .all(|value| value == "OFF")
+    {
+        true => Ok(Answer::Writable),
+        false => Ok(Answer::ReadOnly),
+    }
 }
 
-async fn query_state(stream: &mut dyn Stream, target: SocketAddr, last: u8, capabilities: u32) -> Result<(), Failure> {
-    if let Login::Denied(reply) = log_in(stream, target, last, capabilities).await? {
-        let (code, message) = (reply.code(), reply.message());
-        return Err(Failure::GaleraLogin { target, code, message });
-    }
-    send(stream, target, u8::MAX, GALERA_QUERY).await?;
-    let (mut ends, mut state) = (0, "off".to_owned());
+/// Returns the second value of each row, and ends the session.
+async fn query(stream: &mut dyn Stream, target: SocketAddr, command: &[u8]) -> Result<Vec<String>, Failure> {
+    send(stream, target, u8::MAX, command).await?;
+    let (mut ends, mut values) = (0, Vec::new());
     for _ in 0..MAX_RESULT_PACKETS {
         let packet = read(stream, target).await?;
         match packet.kind() {
             Some(ERROR) => return Err(packet.error(target)),
             Some(EOF) if ends == 1 => break,
             Some(EOF) => ends += 1,
-            _ if ends == 1 => state = packet.second_column().ok_or(Failure::NotMySql { target })?,
+            _ if ends == 1 => values.push(packet.second_column().ok_or(Failure::NotMySql { target })?),
             _ => {}
         }
     }
     quit(stream, target).await?;
-    match state.as_str() {
-        "Synced" => Ok(()),
-        _ => Err(Failure::GaleraState { target, state }),
+    Ok(values)
+}
+
+/// The server's first packet, and the transport that has followed from it.
+struct Greeting {
+    sequence_id: u8,
+    nonce: Vec<u8>,
+    offers_tls: bool,
+    uses_tls: bool,
+}
+
+impl Greeting {
+    fn capabilities(&self, login: &Login) -> u32 {
+        let tls = if self.uses_tls { CLIENT_SSL } else { 0 };
+        CAPABILITIES | tls | login.database.as_ref().map_or(0, |_| CLIENT_CONNECT_WITH_DB)
     }
 }
 
-#[derive(Debug)]
-enum Login {
-    Accepted,
-    /// With the server's error.
-    Denied(Packet),
-}
-
-async fn read_greeting(stream: &mut TcpStream, target: SocketAddr) -> Result<Packet, Failure> {
-    let greeting = read(stream, target).await?;
-    match greeting.kind() {
-        Some(VERSION) => Ok(greeting),
-        Some(ERROR) => Err(greeting.error(target)),
+async fn read_greeting(stream: &mut TcpStream, target: SocketAddr) -> Result<Greeting, Failure> {
+    let packet = read(stream, target).await?;
+    match (
+        packet.kind(),
+        ParseBuf(&packet.payload).parse::<HandshakePacket<'_>>(()),
+    ) {
+        (Some(VERSION), Ok(handshake)) => Ok(Greeting {
+            sequence_id: packet.sequence_id,
+            nonce: handshake.nonce(),
+            offers_tls: handshake.capabilities().bits() & CLIENT_SSL != 0,
+            uses_tls: false,
+        }),
+        (Some(ERROR), _) => Err(packet.error(target)),
         _ => Err(Failure::NotMySql { target }),
     }
 }
 
-/// Sends the handshake response that follows sequence ID `last`.
-async fn log_in(stream: &mut dyn Stream, target: SocketAddr, last: u8, capabilities: u32) -> Result<Login, Failure> {
-    let mut response = response_header(capabilities);
-    response.extend(b"guideway\0\0mysql_native_password\0");
-    send(stream, target, last, &response).await?;
+/// Returns the server's error if it denies the login. It asks for the account's plugin if that is not the one proposed here.
+async fn log_in(
+    stream: &mut dyn Stream,
+    target: SocketAddr,
+    greeting: &Greeting,
+    login: &Login,
+) -> Result<Option<Packet>, Failure> {
+    let begin =
+        |plugin: &AuthPlugin<'_>, nonce: &[u8]| Authentication::new(plugin, nonce, &login.password, greeting.uses_tls);
+    let (mut authentication, proof) = begin(&AuthPlugin::MysqlNativePassword, &greeting.nonce)
+        .reply(target, &greeting.nonce)
+        .await?;
+    let proof = proof.unwrap_or_default();
+    let mut response = response_header(greeting.capabilities(login));
+    response.extend(
+        [
+            login.user().as_bytes(),
+            &[0, u8::try_from(proof.len()).unwrap_or_default()],
+            &proof,
+        ]
+        .concat(),
+    );
+    response.extend(login.database.iter().flat_map(|name| name.bytes().chain([0])));
+    response.extend(b"mysql_native_password\0");
+    send(stream, target, greeting.sequence_id, &response).await?;
     for _ in 0..MAX_ROUND_TRIPS {
-        let reply = read(stream, target).await?;
-        match reply.kind() {
-            Some(OK) => return Ok(Login::Accepted),
-            Some(ERROR) if NOT_SERVING.contains(&reply.code()) => return Err(reply.error(target)),
-            Some(ERROR) => return Ok(Login::Denied(reply)),
-            Some(MORE | SWITCH) => send(stream, target, reply.sequence_id, &[]).await?,
-            _ => return Err(Failure::NotMySql { target }),
+        let packet = read(stream, target).await?;
+        let reply;
+        (authentication, reply) = match packet.kind() {
+            Some(OK) => return Ok(None),
+            Some(ERROR) if NOT_SERVING.contains(&packet.code()) => return Err(packet.error(target)),
+            Some(ERROR) => return Ok(Some(packet)),
+            Some(SWITCH) => {
+                let switch: AuthSwitchRequest<'_> = ParseBuf(&packet.payload)
+                    .parse(())
+                    .map_err(|_| Failure::NotMySql { target })?;
+                begin(&switch.auth_plugin(), switch.plugin_data())
+                    .reply(target, switch.plugin_data())
+                    .await?
+            }
+            Some(MORE) => authentication.reply(target, &packet.payload[1..]).await?,
+            // MariaDB marks further data only where it could be taken for another packet.
+            _ => authentication.reply(target, &packet.payload).await?,
+        };
+        if let Some(reply) = reply {
+            send(stream, target, packet.sequence_id, &reply).await?;
         }
     }
     Err(Failure::NotMySql { target })
@@ -210,13 +278,6 @@ impl Packet {
     fn error(&self, target: SocketAddr) -> Failure {
         let (code, message) = (self.code(), self.message());
         Failure::MySql { target, code, message }
-    }
-
-    /// Whether a greeting has `CLIENT_SSL`. The capabilities follow the version, a connection ID, eight bytes of salt and a filler.
-    fn offers_tls(&self) -> bool {
-        let rest = self.payload.splitn(2, |byte| *byte == 0).nth(1);
-        let capabilities = rest.and_then(|rest| rest.get(13..)?.first_chunk());
-        capabilities.is_some_and(|bytes| u16::from_le_bytes(*bytes) & CLIENT_SSL != 0)
     }
 }
 

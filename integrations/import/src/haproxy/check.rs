@@ -222,6 +222,8 @@ impl Check<'_, '_> {
                 (timeout, shorter.or(Some(interval)))
             };
         }
+        // Without `timeout check`, a probe may take the interval. Guideway's default is at least 2 s.
+        timeout = timeout.or(options.time("inter")?.filter(|interval| interval.ms < 2000));
         let down = options.time("downinter")?;
         for (field, time) in [
             ("unhealthyInterval", down),

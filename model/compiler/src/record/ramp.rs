@@ -4,7 +4,7 @@
 //! Each step is a two-phase table change, and counts toward the pool's rate limit on health changes. `MAX_STEP_CHANGES`
 //! reserves one change for a health transition.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use guideway_resources::meta::{UnixMillis, after};
@@ -23,6 +23,9 @@ pub struct Ramp {
     /// Percentages other than 100.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     agents: BTreeMap<SocketAddr, u16>,
+    /// The endpoints that have awaited their first check since the pool had none that was up. They start at their whole weight.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    initial: BTreeSet<SocketAddr>,
     /// When the next step is due.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<UnixMillis>,
@@ -80,6 +83,17 @@ impl Ramp {
         Ramp { agents, ..self }
     }
 
+    /// The same, with the endpoints that a pool without any that is up is waiting for.
+    #[must_use]
+    pub fn with_initial(self, initial: BTreeSet<SocketAddr>) -> Ramp {
+        Ramp { initial, ..self }
+    }
+
+    /// The endpoints that start at their whole weight once they pass their first check.
+    pub fn initial(&self) -> &BTreeSet<SocketAddr> {
+        &self.initial
+    }
+
     /// Computes a pool's slow-start state at the current time.
     pub fn at(now: UnixMillis, record: &PoolRecord, windows: BTreeMap<SocketAddr, u64>) -> Ramp {
         let mut ramp = Ramp::default();
@@ -94,7 +108,7 @@ impl Ramp {
         for (endpoint, window_ms) in windows {
             let since = match record.health.ramp.starting.get(&endpoint) {
                 Some(start) => start.since,
-                None if takes(endpoint) => continue,
+                None if takes(endpoint) || record.health.ramp.initial.contains(&endpoint) => continue,
                 None => now,
             };
             let elapsed_ms = now.0.saturating_sub(since.0);

@@ -61,8 +61,8 @@ pub(super) fn votes(
     let mut references = route.spec.backend_refs().iter();
     let reference = references.find(|one| backend_key(one, &route.metadata.namespace).as_ref() == Some(&voters))?;
     let referent = resolve(state, &Name::of(route.metadata).key(route.kind), reference).ok()?;
-    let proxy = backend_traffic::settings(state, route, &referent).proxy;
-    let health = checks(state, route, &referent, proxy.map(|proxy| proxy.version))?.0?;
+    let settings = backend_traffic::settings(state, route, &referent);
+    let health = checks(state, route, &referent, &settings)?.0?;
     let (found, _) = endpoints(state, route, &referent);
     let ready = found.drained(state, route.kind == Kind::UdpRoute).ready;
     let targets = ready.iter().map(|(address, _)| health.check_target(*address));

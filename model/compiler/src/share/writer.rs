@@ -47,6 +47,11 @@ pub(super) fn restrict(state: &dyn CompilerView, route: &AnyRoute<'_>, backend: 
     }
 }
 
+/// Whether a Backend has a single writer that no quorum elects.
+pub(super) fn follows_checks(backend: &Backend) -> bool {
+    backend.spec.single_writer.is_some() && backend.spec.endpoints.iter().all(|endpoint| endpoint.quorum.is_none())
+}
+
 /// An endpoint that has never passed its check must not become the writer.
 fn start_down(health: &mut Exclusion) {
     for check in health.by_endpoint.values_mut().chain([&mut health.check]) {

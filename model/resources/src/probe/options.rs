@@ -17,6 +17,9 @@ pub struct CheckOptions {
     /// Probe interval while the endpoint is down, in milliseconds; defaults to the interval.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unhealthy_interval_ms: Option<u64>,
+    /// Replaces the interval while the server does not answer at all, since probes then cost it nothing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unreachable_interval_ms: Option<u64>,
     /// Timeout of the TCP connect, in milliseconds. If set, the probe's timeout starts after it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connect_timeout_ms: Option<u64>,

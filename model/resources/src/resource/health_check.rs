@@ -1,6 +1,7 @@
 //! `healthCheck` of a Backend and a BackendTrafficPolicy. Field names follow Envoy Gateway where possible.
 
 mod agent;
+mod defaults;
 mod endpoint;
 mod http;
 mod passive;
@@ -20,21 +21,22 @@ use super::GatewayDuration;
 use super::rules::check_endpoint_address;
 use super::time_span::DurationBounds;
 use crate::meta::is_default;
-use crate::probe::{Check, CheckOptions, Exclusion, Passive, Probe, SecretScope};
+use crate::probe::{Check, CheckOptions, DatabaseRole, Exclusion, Passive, Probe};
 use crate::settings::ProxyVersion;
 use crate::validation::FieldErrors;
 
 pub use self::agent::AgentHealthCheck;
+pub use self::defaults::CheckContext;
 pub use self::endpoint::EndpointHealthCheck;
 pub use self::http::{HealthCheckHeader, HttpActiveHealthCheck, HttpStatusRange};
 pub use self::passive::PassiveHealthCheck;
 pub use self::probe::{
     ActiveHealthCheckType, DnsActiveHealthCheck, GrpcActiveHealthCheck, HealthCheckCertificate, HealthCheckPayload,
-    HealthCheckPayloadType, TcpActiveHealthCheck, TlsActiveHealthCheck, UdpActiveHealthCheck,
+    HealthCheckPayloadType, HealthCheckSecret, TcpActiveHealthCheck, TlsActiveHealthCheck, UdpActiveHealthCheck,
 };
 pub use self::step::{HealthCheckConnect, HealthCheckData, HealthCheckMatch, HealthCheckStep, SecretKeyReference};
 
-/// The default probe interval.
+/// The default interval of a probe that the server process never sees.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// The default number of consecutive failures.
 const UNHEALTHY_THRESHOLD: u32 = 3;
@@ -55,8 +57,8 @@ pub struct HealthCheck {
     /// HAProxy's agent check: every node polls an agent for each endpoint's state and weight. Absent means off.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub agent: Option<AgentHealthCheck>,
-    /// If fewer than this percentage of a backendRef's endpoints are healthy, new sessions go to all of them; 0 never uses an
-    /// unhealthy endpoint. Default: all are used only when none is healthy.
+    /// If fewer than this percentage of a backendRef's endpoints are healthy, new sessions go to all of them. Default 0: an
+    /// unhealthy endpoint is never used.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = 100))]
     pub panic_threshold: Option<u8>,
@@ -94,7 +96,7 @@ pub struct ActiveHealthCheck {
     /// Type of the probe.
     #[serde(rename = "type")]
     pub check_type: ActiveHealthCheckType,
-    /// Interval between probes while the endpoint's state is stable. Default 500ms.
+    /// Interval between probes while the endpoint's state is stable. Default 2s, or 500ms for a TCP probe that only connects.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interval: Option<GatewayDuration>,
     /// Interval between probes while the endpoint's state is unknown or changing. Default: a fifth of the interval.
@@ -109,7 +111,7 @@ pub struct ActiveHealthCheck {
     /// The PROXY header that probes send. Default: that of sessions, and none if the probe has another address or port.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proxy_protocol: Option<HealthCheckProxyProtocol>,
-    /// Timeout of a probe. Default: the interval.
+    /// Timeout of a probe. Default: 2s, or the interval if that is longer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout: Option<GatewayDuration>,
     /// Timeout for a probe's TCP connect. If set, `timeout` starts once the probe is connected.
@@ -126,6 +128,12 @@ pub struct ActiveHealthCheck {
     /// Another address or port to probe instead of the endpoint's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub overrides: Option<HealthCheckOverrides>,
+    /// The login of type PostgreSQL, MySQL, Galera or Redis. Default: the user `guideway` without a password.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret_ref: Option<HealthCheckSecret>,
+    /// The servers that pass type PostgreSQL, MySQL or Redis. Default: Primary for a single writer that no quorum elects, and otherwise Any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub role: Option<DatabaseRole>,
     /// Settings for type HTTP.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub http: Option<HttpActiveHealthCheck>,
@@ -135,8 +143,7 @@ pub struct ActiveHealthCheck {
     /// Settings for type UDP.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub udp: Option<UdpActiveHealthCheck>,
-    /// Settings for type TLS. With TCP, HTTP, GRPC, Redis, MQTT, SMTP or Galera, runs the probe over TLS. Without a CA, any
-    /// certificate is accepted.
+    /// Settings for type TLS. With another type that uses TCP, runs the probe over TLS. Without a CA, any certificate is accepted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsActiveHealthCheck>,
     /// Settings for type DNS.
@@ -183,29 +190,25 @@ pub struct HealthCheckOverrides {
 }
 
 impl HealthCheck {
-    /// The health settings for endpoints that expect this PROXY version; `None` if nothing is checked.
-    pub fn exclusion(&self, proxy: Option<ProxyVersion>, secrets: &SecretScope) -> Option<Exclusion> {
+    /// The health settings of a backendRef; `None` if nothing is checked.
+    pub fn exclusion(&self, cx: &CheckContext) -> Option<Exclusion> {
+        let check = Arc::new(self.check_for(&EndpointHealthCheck::default(), cx)?);
         Some(Exclusion {
-            check: Arc::new(self.check_for(&EndpointHealthCheck::default(), proxy, secrets)?),
+            panic_percent: self.panic_threshold.or_else(|| cx.panic_threshold(&check)),
+            check,
             by_endpoint: BTreeMap::new(),
-            panic_percent: self.panic_threshold,
             closes: self.sessions_on_down == SessionsOnDown::Close,
         })
     }
 
     /// The check of an endpoint with these settings of its own; `None` if no endpoint is checked.
-    pub fn check_for(
-        &self,
-        endpoint: &EndpointHealthCheck,
-        proxy: Option<ProxyVersion>,
-        secrets: &SecretScope,
-    ) -> Option<Check> {
+    pub fn check_for(&self, endpoint: &EndpointHealthCheck, cx: &CheckContext) -> Option<Check> {
         let agent = self
             .agent
             .as_ref()
             .map(|agent| Box::new(agent.probe(endpoint.agent_port)));
         let mut check = match (self.active.as_ref().filter(|_| !endpoint.disabled), &agent) {
-            (Some(active), _) => endpoint.apply_to(active).settings_behind(proxy),
+            (Some(active), _) => cx.check(&endpoint.apply_to(active)),
             (None, Some(agent)) => Check {
                 interval_ms: agent.interval_ms,
                 timeout_ms: agent.interval_ms,
@@ -216,8 +219,11 @@ impl HealthCheck {
             (None, None) => return None,
         };
         check.options.agent = agent;
-        if check.options.client_certificate.is_some() || !check.secret_keys().is_empty() {
-            check.options.secrets = Some(Box::new(secrets.clone()));
+        if check.options.client_certificate.is_some()
+            || check.login_secret().is_some()
+            || !check.secret_keys().is_empty()
+        {
+            check.options.secrets = Some(Box::new(cx.secrets.clone()));
         }
         Some(check)
     }
@@ -250,7 +256,7 @@ impl HealthCheck {
 }
 
 impl ActiveHealthCheck {
-    /// The check that nodes run.
+    /// The check that nodes run, before a [`CheckContext`] adds its defaults.
     pub fn settings(&self) -> Check {
         let interval = self.interval.as_ref().map_or(INTERVAL, GatewayDuration::length);
         let timeout = self.timeout.as_ref().map_or(interval, GatewayDuration::length);
@@ -269,6 +275,7 @@ impl ActiveHealthCheck {
             options: CheckOptions {
                 retry_interval_ms: optional(&self.retry_interval),
                 unhealthy_interval_ms: optional(&self.unhealthy_interval),
+                unreachable_interval_ms: None,
                 connect_timeout_ms: optional(&self.connect_timeout),
                 starts_down: self.initial_state == InitialHealthState::Down,
                 tls: tls

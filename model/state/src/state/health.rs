@@ -14,7 +14,7 @@
 //! Votes also carry the weight that an endpoint's agent asks for. The cluster's weight is their median.
 //!
 //! Flap damping: each time an endpoint goes down soon after coming up, its hold-down time doubles. So a flapping
-//! endpoint is mostly down, and tables change rarely.
+//! endpoint is mostly down, and tables change rarely. An endpoint is not held down while one of its routes has no other that is up.
 //!
 //! The endpoints of a Backend with `singleWriter` have no panic mode to fall back on, and `writers.rs` has their rules.
 
@@ -31,6 +31,7 @@ use guideway_plan::fair;
 use guideway_plan::health::LocalHealth;
 use guideway_plan::member::NodeRecord;
 use guideway_plan::node::{Incarnation, NodeId};
+use guideway_resources::level;
 use guideway_resources::meta::{UnixMillis, after};
 use guideway_resources::object::ObjectKey;
 use guideway_resources::probe::{CheckTarget, Probe};
@@ -68,6 +69,7 @@ pub(super) struct Health {
 /// The other parts of the state that a change of [`Health`] reads or writes.
 pub(super) struct Context<'a> {
     pub(super) now: UnixMillis,
+    pub(super) level: u32,
     pub(super) nodes: &'a OrdMap<NodeId, NodeRecord>,
     pub(super) log: &'a mut EventRing,
 }
@@ -126,6 +128,17 @@ impl Health {
 
     pub(super) fn is_down(&self, watched: &CheckTarget) -> bool {
         self.verdict(watched).is_some_and(|verdict| verdict.down)
+    }
+
+    /// Whether a target has had no result since it was added with `initialState: Down`.
+    pub(super) fn is_pending(&self, watched: &CheckTarget) -> bool {
+        self.verdict(watched)
+            .is_some_and(|verdict| verdict.first_check == Some(FirstCheck::Pending))
+    }
+
+    /// Whether no target of a route is up.
+    pub(super) fn is_all_down(&self, route: &ObjectKey) -> bool {
+        self.check_targets_of(route).iter().all(|watched| self.is_down(watched))
     }
 
     pub(super) fn agent_weight(&self, watched: &CheckTarget) -> Option<u16> {
@@ -231,10 +244,17 @@ impl Health {
         if self.elects_writer(watched) {
             self.count_writer_votes(cx, watched, &mut verdict);
         } else {
-            match cx.majority(&verdict) {
+            let is_needed =
+                || cx.level >= level::SAFE_CHECKS && self.routes_of(watched).any(|route| self.is_all_down(route));
+            match cx.majority(&verdict, down) {
                 Some(reason) if !down => verdict.mark_down(cx.now, reason),
-                Some(_) if verdict.hold_down_end() <= cx.now => verdict.mark_up(cx.now),
+                Some(_) if verdict.hold_down_end() <= cx.now || is_needed() => verdict.mark_up(cx.now),
                 Some(_) => verdict.rises = Some(verdict.hold_down_end()),
+                None if cx.level >= level::SAFE_CHECKS && first_check.is_some() => {
+                    if let Some(reason) = cx.majority(&verdict, false) {
+                        (verdict.reason, verdict.first_check) = (reason, None);
+                    }
+                }
                 None => {}
             }
         }
@@ -254,7 +274,13 @@ impl Health {
         if let Some(rises) = verdict.rises {
             self.rising.insert((rises, watched.clone()));
         }
+        let has_failed = verdict.down && !down;
         self.store(watched, verdict);
+        if has_failed && cx.level >= level::SAFE_CHECKS {
+            let held = self.rising.iter().map(|(_, held)| held);
+            let is_needed = |held: &&CheckTarget| self.routes_of(held).any(|route| self.is_all_down(route));
+            self.count_again(cx, held.filter(is_needed).cloned().collect(), events);
+        }
     }
 
     /// Stores a status, or removes it if it is the default.
@@ -304,12 +330,16 @@ impl Health {
         &mut self,
         route: &ObjectKey,
         watched: BTreeSet<CheckTarget>,
-        now: UnixMillis,
+        (now, level): (UnixMillis, u32),
         is_new: impl Fn(SocketAddr) -> bool,
     ) {
         for new in watched.iter().filter(|new| new.check.options.starts_down) {
             if self.routes.first(new).is_none() && is_new(new.endpoint) {
-                self.verdicts.insert(new.clone(), Verdict::initially_down(now));
+                let verdict = match level >= level::SAFE_CHECKS {
+                    true => Verdict::unchecked(now),
+                    false => Verdict::initially_down(now),
+                };
+                self.verdicts.insert(new.clone(), verdict);
             }
         }
         self.watch(route, watched);
@@ -426,13 +456,13 @@ impl Context<'_> {
         (median != 100).then_some(median)
     }
 
-    /// A voter's reason, if a strict majority of live nodes disagrees with the current status. A witness that has no vote
-    /// against it abstains, because it may have no route to the endpoint. Witnesses alone decide nothing.
-    fn majority(&self, verdict: &Verdict) -> Option<String> {
+    /// A voter's reason, if a strict majority of live nodes votes up, or down. A witness that has no such vote
+    /// abstains, because it may have no route to the endpoint. Witnesses alone decide nothing.
+    fn majority(&self, verdict: &Verdict, up: bool) -> Option<String> {
         let against = verdict.votes.iter().filter_map(|(node, vote)| {
             let record = self.nodes.get(node)?;
             let counts = record.live && record.incarnation == Some(vote.incarnation);
-            (counts && vote.opinion.up == verdict.down).then_some((record.facts.witness, &vote.opinion.reason))
+            (counts && vote.opinion.up == up).then_some((record.facts.witness, &vote.opinion.reason))
         });
         let (witnesses, serving): (Vec<_>, Vec<_>) = against.partition(|(is_witness, _)| *is_witness);
         let live = self

@@ -164,7 +164,7 @@ impl Pools {
             Some(replaced) => !replaced.contains(&endpoint),
             None => known.is_none_or(|record| !record.knows(endpoint)),
         };
-        cx.health.watch_new(route, targets, cx.now, is_new);
+        cx.health.watch_new(route, targets, (cx.now, cx.level), is_new);
     }
 
     pub(super) fn reconcile_pool(&mut self, cx: &mut Context<'_>, route: &ObjectKey, desired: DesiredPool) {
@@ -197,6 +197,7 @@ impl Pools {
         let excluded = desired.excluded(|watched| cx.health.is_down(watched));
         let ramp = Ramp::at(cx.now, record, desired.windows(&excluded));
         let ramp = ramp.with_agent_weights(desired.agent_weights(|watched| cx.health.agent_weight(watched)));
+        let ramp = ramp.with_initial(cx.initial_endpoints(route, desired, record.health.ramp.initial()));
         let due = desired.weighted(&excluded, &ramp);
         let is_step = excluded == record.health.out;
         let now = if is_step && ramp.has_same_weights(&record.health.ramp) {
@@ -210,7 +211,9 @@ impl Pools {
         record.health.damped = None;
         record.health.masked = Arc::default();
         cx.health.record_down(route, record, desired, &excluded);
-        let for_health = due != now && now == *record.wanted();
+        // Each initial endpoint joins once, so those changes need no limit.
+        let is_initial = !record.health.ramp.initial().is_subset(ramp.initial());
+        let for_health = due != now && now == *record.wanted() && !is_initial;
         let limit = if is_step {
             MAX_STEP_CHANGES
         } else {
@@ -336,6 +339,7 @@ impl Pools {
         self.numbers.insert(number, route.clone());
         let out = desired.excluded(|watched| cx.health.is_down(watched));
         let ramp = Ramp::default().with_agent_weights(desired.agent_weights(|watched| cx.health.agent_weight(watched)));
+        let ramp = ramp.with_initial(cx.initial_endpoints(route, &desired, &BTreeSet::new()));
         let mut record = PoolRecord {
             number,
             since: cx.generation,
@@ -409,6 +413,27 @@ pub(super) struct Context<'a> {
 }
 
 impl Context<'_> {
+    /// The endpoints that await their first check, if no other is up or they are among those of `before`.
+    fn initial_endpoints(
+        &self,
+        route: &ObjectKey,
+        desired: &DesiredPool,
+        before: &BTreeSet<SocketAddr>,
+    ) -> BTreeSet<SocketAddr> {
+        if self.level < level::SAFE_CHECKS || desired.candidates.is_some() {
+            return BTreeSet::new();
+        }
+        let targets = self.health.check_targets_of(route);
+        let is_all_down = self.health.is_all_down(route);
+        let pending = targets
+            .iter()
+            .filter(|target| is_all_down || before.contains(&target.endpoint));
+        pending
+            .filter(|target| self.health.is_pending(target))
+            .map(|target| target.endpoint)
+            .collect()
+    }
+
     fn elects_writer(&self, desired: &DesiredPool) -> bool {
         desired.candidates.is_some() && self.level >= level::WRITER_GROUPS
     }

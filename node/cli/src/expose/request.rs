@@ -58,6 +58,8 @@ fn spec(args: &ExposeArgs) -> Value {
         "quic": args.quic,
         "addresses": args.addresses,
         "check": args.check,
+        "checkInterval": args.check_interval,
+        "checkSecret": args.check_secret,
         "closeOnDown": args.close_on_down,
         "forwarding": args.forwarding,
         "preserveClientAddress": args.preserve_client_address,

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use guideway_health::{Credentials, Prober};
+use guideway_health::{Credentials, Login, Prober};
 use guideway_plan::health::{Check, SecretScope};
 use guideway_resources::meta::Uid;
 use guideway_resources::resource::Secret;
@@ -65,7 +65,9 @@ impl Secrets {
 
 fn keys_of(check: &Check) -> Vec<ObjectKey> {
     let names = check.secret_keys().into_iter().map(|key| &key.name);
-    let names = names.chain(&check.options.client_certificate);
+    let names = names
+        .chain(&check.options.client_certificate)
+        .chain(check.login_secret());
     names
         .filter_map(|name| Some(key(check.options.secrets.as_ref()?, name)))
         .collect()
@@ -77,6 +79,25 @@ fn key(scope: &SecretScope, name: &str) -> ObjectKey {
         namespace: scope.namespace.clone(),
         name: name.to_owned(),
     }
+}
+
+/// A value that comes from a file ends with a line break, which is no part of it.
+fn login(secret: &Secret) -> Result<Login, &'static str> {
+    let text = |key: &str| {
+        let value = secret.data.get(key).map(|value| str::from_utf8(&value.0)).transpose();
+        let value = value.map_err(|_| "must have UTF-8 text in its keys username, password and database")?;
+        Ok(value.map(|value| {
+            value
+                .trim_start_matches('\u{feff}')
+                .trim_end_matches(['\r', '\n'])
+                .to_owned()
+        }))
+    };
+    Ok(Login {
+        username: text("username")?,
+        password: text("password")?.ok_or("has no key password")?.into_bytes(),
+        database: text("database")?,
+    })
 }
 
 struct Reader<'a> {
@@ -94,22 +115,31 @@ impl Reader<'_> {
             return Ok(credentials);
         };
         for wanted in check.secret_keys() {
-            let (secret, name) = (self.open(scope, &wanted.name)?, &wanted.name);
-            if secret.secret_type != Secret::HEALTH_CHECK {
-                return Err(format!(
-                    "Secret {name} must have the type {} to be sent in probes",
-                    Secret::HEALTH_CHECK
-                ));
-            }
+            let (secret, name) = (self.open_for_probes(scope, &wanted.name)?, &wanted.name);
             let value = secret.data.get(&wanted.key);
             let value = value.ok_or_else(|| format!("Secret {name} has no key {}", wanted.key))?;
             credentials.values.insert(wanted.clone(), value.0.clone());
+        }
+        if let Some(name) = check.login_secret() {
+            credentials.login =
+                login(&self.open_for_probes(scope, name)?).map_err(|fault| format!("Secret {name} {fault}"))?;
         }
         if let Some(name) = &check.options.client_certificate {
             let certificate = certificate::of_secret(&self.open(scope, name)?);
             credentials.certificate = Some(certificate.map_err(|fault| format!("Secret {name}: {fault}"))?);
         }
         Ok(credentials)
+    }
+
+    fn open_for_probes(&mut self, scope: &SecretScope, name: &str) -> Result<Secret, String> {
+        let secret = self.open(scope, name)?;
+        match secret.secret_type == Secret::HEALTH_CHECK {
+            true => Ok(secret),
+            false => Err(format!(
+                "Secret {name} must have the type {} to be sent in probes",
+                Secret::HEALTH_CHECK
+            )),
+        }
     }
 
     fn open(&mut self, scope: &SecretScope, name: &str) -> Result<Secret, String> {

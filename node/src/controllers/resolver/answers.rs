@@ -83,8 +83,10 @@ struct NameState {
     seen: BTreeMap<IpAddr, usize>,
     /// The indexes of the last two answers in which an absent address reappeared.
     returned: [usize; 2],
-    /// The number of addresses in the last answer.
-    found: usize,
+    /// The addresses of the last answer.
+    found: BTreeSet<IpAddr>,
+    /// Whether the last answer had every agreed address, or equalled the one before it. A random subset does neither.
+    was_whole: bool,
     /// For an SRV name, the state of each group.
     groups: BTreeMap<SrvGroup, NameState>,
 }
@@ -96,10 +98,12 @@ struct Missing {
     ttl: Duration,
     /// Consecutive answers without the address.
     answers: usize,
+    /// Whether the name's answers looked whole when they omitted it.
+    is_withdrawn: bool,
 }
 
 impl Answers {
-    /// `keep` is how long an address must be missing at least.
+    /// `keep` is how long an address must be missing at least from answers that may be subsets.
     pub(super) fn new(keep: Duration) -> Answers {
         Answers {
             keep,
@@ -190,28 +194,31 @@ impl NameState {
     /// Records an answer, and returns the agreed addresses that have been absent long enough to remove.
     fn missed(&mut self, resolved: &Resolved, known: &[IpAddr], keep: Duration, now: Instant) -> BTreeSet<IpAddr> {
         self.track_absences(resolved, known, now);
-        let required_absences = self.required_absences(known.len());
+        let of_subsets = self.required_absences(known.len());
         let missed = self.missing.iter().filter(|(_, missing)| {
-            missing.answers >= required_absences && now.duration_since(missing.since) >= keep.max(3 * missing.ttl)
+            let is_overdue = now.duration_since(missing.since) >= keep.max(3 * missing.ttl);
+            match of_subsets {
+                Some(absences) => is_overdue && missing.answers >= absences,
+                None => is_overdue || missing.is_withdrawn,
+            }
         });
         missed.map(|(address, _)| *address).collect()
     }
 
-    /// Consecutive absences needed to remove an address. Higher if addresses keep reappearing, which indicates that the
-    /// server returns random subsets.
-    fn required_absences(&self, known: usize) -> usize {
-        let many = PARTIAL * known.div_ceil(self.found.max(1));
+    /// Consecutive absences needed to remove an address if addresses keep reappearing, which indicates that the server returns random
+    /// subsets.
+    fn required_absences(&self, known: usize) -> Option<usize> {
+        let many = PARTIAL * known.div_ceil(self.found.len().max(1));
         let [_, before] = self.returned;
-        if before > 0 && self.answers - before <= many {
-            many
-        } else {
-            1
-        }
+        (before > 0 && self.answers - before <= many).then_some(many)
     }
 
     fn track_absences(&mut self, resolved: &Resolved, known: &[IpAddr], now: Instant) {
         self.answers += 1;
-        self.found = resolved.addresses.len();
+        let is_repeated = self.answers > 1 && self.found == resolved.addresses;
+        let is_whole = is_repeated || !known.iter().any(|address| resolved.lacks(*address));
+        let is_withdrawn = std::mem::replace(&mut self.was_whole, is_whole) || is_repeated;
+        self.found.clone_from(&resolved.addresses);
         let is_back = |address: &IpAddr| self.seen.get(address).is_some_and(|last| last + 1 < self.answers);
         if resolved.addresses.iter().any(is_back) {
             self.returned = [self.answers, self.returned[0]];
@@ -233,9 +240,11 @@ impl NameState {
                 since: now,
                 ttl: resolved.ttl,
                 answers: 0,
+                is_withdrawn,
             };
             let missing = self.missing.entry(*address).or_insert(fresh);
             missing.answers += 1;
+            missing.is_withdrawn |= is_withdrawn;
             missing.ttl = missing.ttl.max(resolved.ttl);
         }
     }

@@ -1,10 +1,12 @@
 //! Lookups in `/etc/hosts`, and then through the system's resolvers, or those of the configuration.
 
+mod own_name;
 mod srv;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::future::select;
@@ -16,7 +18,7 @@ use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::net::{DnsError, NetError};
 use hickory_resolver::proto::op::Query;
 use hickory_resolver::proto::rr::{Name, RecordType};
-use hickory_resolver::system_conf::read_system_conf;
+use hickory_resolver::system_conf::parse_resolv_conf;
 use hickory_resolver::{Hosts, TokioResolver};
 
 use super::answers::Resolved;
@@ -39,6 +41,8 @@ pub(super) struct Client {
     servers: Vec<SocketAddr>,
     timeout: Duration,
     second_family_timeout: Duration,
+    /// Whether the cluster has other nodes, on which a loopback address means another machine.
+    has_peers: AtomicBool,
 }
 
 impl Client {
@@ -48,7 +52,12 @@ impl Client {
             servers,
             timeout: TIMEOUT,
             second_family_timeout: SECOND_FAMILY_TIMEOUT,
+            has_peers: AtomicBool::new(false),
         }
+    }
+
+    pub(super) fn set_has_peers(&self, has_peers: bool) {
+        self.has_peers.store(has_peers, Ordering::Relaxed);
     }
 
     /// Resolves a name. An empty result is an error, so that an emptied zone does not remove the endpoints.
@@ -70,22 +79,28 @@ impl Client {
                 is_complete: true,
             });
         }
-        if let Some(found) = in_hosts(&Hosts::from_system().unwrap_or_default(), name) {
-            return Ok(found);
+        let in_dns = self.on_first_server(name, |resolver, name| async move { self.ask(&resolver, &name).await });
+        let listed = in_hosts(&system_hosts(), name);
+        if self.has_peers.load(Ordering::Relaxed) {
+            return own_name::for_cluster(name, listed, in_dns).await;
         }
-        self.on_first_server(name, |resolver, name| async move { self.ask(&resolver, &name).await })
-            .await
+        match listed {
+            Some(found) => Ok(found),
+            None => in_dns.await,
+        }
     }
 
     /// Runs `query` on each server in turn, until one answers.
     async fn on_first_server<T, F: Future<Output = Result<T, NetError>>>(
         &self,
         name: &str,
-        query: impl Fn(TokioResolver, String) -> F,
+        query: impl Fn(TokioResolver, Name) -> F,
     ) -> Result<T, NetError> {
         let (config, options) = self.configuration()?;
         let mut answer = Err(NetError::NoConnections);
-        for name in candidates(name, &config) {
+        for name in candidates(name, &config, options.ndots) {
+            // Unlike a hostname, a name in DNS may have an underscore.
+            let name = Name::from_ascii(name)?;
             answer = ask_in_order(&config, &options, |resolver| query(resolver, name.clone())).await;
             // After a failure, the search list could lead to an unrelated host.
             if !answer.as_ref().is_err_and(NetError::is_no_records_found) {
@@ -96,9 +111,13 @@ impl Client {
     }
 
     /// Asks one server for both families, so that a split-horizon name never gets addresses from two views.
-    async fn ask(&self, resolver: &TokioResolver, name: &str) -> Result<Resolved, NetError> {
-        let [v4, v6] = [RecordType::A, RecordType::AAAA]
-            .map(|family| Box::pin(within(resolver.options().timeout, resolver.lookup(name, family))));
+    async fn ask(&self, resolver: &TokioResolver, name: &Name) -> Result<Resolved, NetError> {
+        let [v4, v6] = [RecordType::A, RecordType::AAAA].map(|family| {
+            Box::pin(within(
+                resolver.options().timeout,
+                resolver.lookup(name.clone(), family),
+            ))
+        });
         let (first, other) = select(v4, v6).await.into_inner();
         let second = match first {
             // Some name servers never answer for a family that a name has no address of.
@@ -111,7 +130,10 @@ impl Client {
     /// Read for each lookup, so that a change of `/etc/resolv.conf` counts.
     fn configuration(&self) -> Result<(ResolverConfig, ResolverOpts), NetError> {
         if self.servers.is_empty() {
-            return read_system_conf();
+            // As in resolv.conf(5), the local machine is asked if the file names no server.
+            let text = std::fs::read("/etc/resolv.conf").unwrap_or_default();
+            return parse_resolv_conf(&text)
+                .or_else(|_| parse_resolv_conf([&text, &b"\nnameserver 127.0.0.1"[..]].concat()));
         }
         let servers = self.servers.iter().map(|server| {
             let connections = [ConnectionConfig::udp(), ConnectionConfig::tcp()];
@@ -127,21 +149,33 @@ impl Client {
     }
 }
 
-/// The names to ask for, in order: a dotted name as it is, and then in each domain of the search list. They are qualified here, because
-/// hickory could resolve different ones for A and AAAA.
-fn candidates(name: &str, config: &ResolverConfig) -> Vec<String> {
-    if !name.contains('.') || name.ends_with('.') {
+/// The names to ask for, in the order of resolv.conf(5). They are qualified here, because hickory could resolve different ones for A and AAAA.
+fn candidates(name: &str, config: &ResolverConfig, ndots: usize) -> Vec<String> {
+    if name.ends_with('.') {
         return vec![name.to_owned()];
     }
-    let searched = config
+    let own_domain = config.domain().filter(|_| config.search().is_empty());
+    let domains = config
         .search()
         .iter()
-        .map(|domain| format!("{name}.{}", domain.to_ascii().trim_end_matches('.')));
-    [name.to_owned()]
-        .into_iter()
-        .chain(searched)
-        .map(|name| name + ".")
-        .collect()
+        .chain(own_domain)
+        .filter(|domain| domain.num_labels() > 0);
+    let mut names =
+        Vec::from_iter(domains.map(|domain| format!("{name}.{}.", domain.to_ascii().trim_end_matches('.'))));
+    let place = if name.matches('.').count() >= ndots {
+        0
+    } else {
+        names.len()
+    };
+    names.insert(place, format!("{name}."));
+    names
+}
+
+/// A comment in another encoding must not hide the file's entries.
+fn system_hosts() -> Hosts {
+    let (mut hosts, bytes) = (Hosts::default(), std::fs::read("/etc/hosts").unwrap_or_default());
+    hosts.read_hosts_conf(String::from_utf8_lossy(&bytes).as_bytes()).ok();
+    hosts
 }
 
 /// As in resolv.conf(5), the next server is asked only after a timeout or a failure. That a name has no address is final.
@@ -252,10 +286,10 @@ mod tests {
         let search = ["corp.test.", "lab.test"].map(|domain| domain.parse().expect("a name"));
         let config = ResolverConfig::from_parts(None, search.into(), Vec::new());
         assert_eq!(
-            candidates("db.prod", &config),
+            candidates("db.prod", &config, 1),
             ["db.prod.", "db.prod.corp.test.", "db.prod.lab.test."]
         );
-        assert_eq!(candidates("db.prod.", &config), ["db.prod."]);
+        assert_eq!(candidates("db.prod.", &config, 1), ["db.prod."]);
     }
 
     #[test]

@@ -10,4 +10,5 @@ guideway_repository_key: ""
 guideway_version: ""
 guideway_manifests: []
 guideway_finalize: false
+guideway_accept_changes: false
 guideway_witness: false

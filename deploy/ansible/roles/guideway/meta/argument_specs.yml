@@ -37,3 +37,6 @@ argument_specs:
       guideway_finalize:
         type: bool
         description: Whether to finalize an upgrade, which cannot be undone.
+      guideway_accept_changes:
+        type: bool
+        description: Whether to finalize although that changes the behaviour of listeners or routes.

@@ -1,6 +1,6 @@
 ---
 - name: Finalize the upgrade
-  ansible.builtin.command: guideway cluster finalize
+  ansible.builtin.command: guideway cluster finalize {{ '--accept-changes' if guideway_accept_changes | bool else '' }}
   register: guideway_finalized
   changed_when: "'nothing to finalize' not in guideway_finalized.stdout"
   when: guideway_finalize | bool

@@ -7,7 +7,7 @@ use super::http::HttpActiveHealthCheck;
 use super::preset;
 use super::step::{self, HealthCheckStep, check_binary};
 use crate::meta::is_default;
-use crate::probe::{DnsProbe, Exchange, GrpcProbe, Probe, TlsProbe, Trust};
+use crate::probe::{DnsProbe, Engine, Exchange, GrpcProbe, Probe, TlsProbe, Trust};
 use crate::resource::{ActiveHealthCheck, BackendTlsValidation, Blob, HealthCheckProxyProtocol};
 use crate::validation::{FieldErrors, ShownVariant};
 use crate::{format, pem};
@@ -24,10 +24,11 @@ pub enum ActiveHealthCheckType {
     UDP,
     /// A DNS query over UDP, configured in `dns`.
     DNS,
-    /// PostgreSQL: a login as the user `guideway`. An authentication failure passes; a server that is starting, shutting down or
-    /// out of connections fails.
+    /// PostgreSQL and PgBouncer: a login and a query. Without `secretRef` and `role`, a denied login passes; a server that is starting,
+    /// shutting down or out of connections fails.
     PostgreSQL,
-    /// Redis and compatible servers: `PING`. A request for a password passes; a server that is loading its data fails.
+    /// Redis and compatible servers: `PING`. Without `secretRef` and `role`, a request for a password passes; a server that is loading its
+    /// data fails.
     Redis,
     /// MQTT 3.1.1: a CONNECT with an empty client ID. A refusal passes, except "server unavailable".
     MQTT,
@@ -35,14 +36,13 @@ pub enum ActiveHealthCheckType {
     SMTP,
     /// A TLS handshake, configured in `tls`.
     TLS,
-    /// MySQL and MariaDB: the greeting, and a login as the user `guideway` without a password. An authentication failure passes.
+    /// MySQL and MariaDB: a login and a query. Without `secretRef` and `role`, a denied login passes.
     MySQL,
     /// The gRPC health checking protocol, configured in `grpc`.
     GRPC,
     /// A QUIC packet of a reserved version. A Version Negotiation packet that offers version 1 or 2 passes.
     QUIC,
-    /// A Galera server: a login as the user `guideway`, who must exist without a password, and a query of its state. Only `Synced` passes.
-    /// It uses TLS if the server offers it, and `tls` makes that mandatory.
+    /// A Galera server: a login, and a query of its state. Only `Synced` passes.
     Galera,
     /// An NTP request. A server whose clock is not synchronized fails.
     NTP,
@@ -66,6 +66,15 @@ pub struct GrpcActiveHealthCheck {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HealthCheckCertificate {
     /// Name of a Secret of type `kubernetes.io/tls` in the same namespace.
+    #[schemars(length(min = 1, max = 253))]
+    pub name: String,
+}
+
+/// The login of a database check.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct HealthCheckSecret {
+    /// Name of a Secret of type `guideway.dev/health-check` in the same namespace, with the keys `username`, `password` and optionally
+    /// `database`.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
 }
@@ -254,18 +263,36 @@ impl ActiveHealthCheck {
             let rule = "must have visible ASCII characters only (RFC 9110, 7.2)";
             errors.invalid_text(format!("{path}.grpc.authority"), authority, rule);
         }
+        self.check_login(path, errors);
         self.check_transport(path, errors);
+    }
+
+    fn check_login(&self, path: &str, errors: &mut FieldErrors) {
+        let (engine, shown) = (self.check_type.engine(), ShownVariant(self.check_type));
+        if self.secret_ref.is_some() && engine.is_none() {
+            errors.forbidden(
+                format!("{path}.secretRef"),
+                format_args!("must only be set with type PostgreSQL, MySQL, Galera or Redis, the type is {shown}"),
+            );
+        }
+        if self.role.is_some() && engine.is_none_or(|engine| engine == Engine::Galera) {
+            errors.forbidden(
+                format!("{path}.role"),
+                format_args!("must only be set with type PostgreSQL, MySQL or Redis, the type is {shown}"),
+            );
+        }
     }
 
     /// Rejects TLS and PROXY settings that the probe's protocol cannot use.
     fn check_transport(&self, path: &str, errors: &mut FieldErrors) {
         use ActiveHealthCheckType::{DNS, MySQL, NTP, PostgreSQL, QUIC, UDP};
         let shown = ShownVariant(self.check_type);
-        if self.tls.is_some() && matches!(self.check_type, UDP | DNS | NTP | QUIC | PostgreSQL | MySQL) {
+        let lacks_login = matches!(self.check_type, PostgreSQL | MySQL) && self.secret_ref.is_none();
+        if self.tls.is_some() && (lacks_login || matches!(self.check_type, UDP | DNS | NTP | QUIC)) {
             errors.forbidden(
                 format!("{path}.tls"),
                 format_args!(
-                    "must only be set with type TLS, TCP, HTTP, GRPC, Redis, MQTT, SMTP or Galera, the type is {shown}"
+                    "must only be set with type TLS, TCP, HTTP, GRPC, Redis, MQTT, SMTP or Galera, or with secretRef, the type is {shown}"
                 ),
             );
         }

@@ -135,6 +135,7 @@ impl State {
     fn update_health(&mut self, update: impl FnOnce(&mut Health, &mut Context<'_>)) {
         let mut cx = Context {
             now: self.time,
+            level: self.level,
             nodes: &self.nodes,
             log: &mut self.events,
         };

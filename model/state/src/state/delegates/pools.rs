@@ -94,7 +94,7 @@ impl State {
     }
 
     /// The desired state of a route's pool; `None` if the route does not exist.
-    pub(in crate::state) fn desired_pool_of(&self, route: &ObjectKey) -> Option<DesiredPool> {
+    pub(crate) fn desired_pool_of(&self, route: &ObjectKey) -> Option<DesiredPool> {
         let found = self.route(route)?;
         Some(desired_pool(self, &found, originates_tls(self, route)))
     }

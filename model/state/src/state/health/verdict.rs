@@ -22,7 +22,7 @@ pub struct Verdict {
     pub votes: imbl::OrdMap<NodeId, Vote>,
     /// The percentage of its weight that the endpoint's agent gives it; `None` for 100. With 0 it is draining.
     pub weight_percent: Option<u16>,
-    /// Set until an endpoint of a Backend with `singleWriter` has passed this check for the first time.
+    /// Set until an endpoint that starts down has a result, and for a single writer until it has passed this check.
     pub first_check: Option<FirstCheck>,
 }
 
@@ -72,7 +72,7 @@ impl Verdict {
         }
     }
 
-    /// The status of an endpoint that must pass a new check before it can become the writer.
+    /// The status of an endpoint that must pass a new check before it gets sessions.
     pub(super) fn unchecked(now: UnixMillis) -> Verdict {
         Verdict {
             first_check: Some(FirstCheck::Pending),

@@ -510,3 +510,81 @@ fn a_witness_breaks_a_tie_and_abstains_otherwise() {
     vote(&mut world, 1, 1, false);
     assert!(is_down(&world), "the remaining node decides alone");
 }
+
+#[test]
+fn failing_open_needs_a_threshold_or_a_retry_of_the_same_test() {
+    let ready_when_down = |check: Value, retries: bool| {
+        let mut world = world(2, check);
+        let timeout = json!({"tcp": {"retryTimeout": retries.then_some("5s")}});
+        let target = json!({"group": "guideway.dev", "kind": "Backend", "name": "b"});
+        world.create(json!({"kind": "BackendTrafficPolicy", "metadata": {"name": "p"}, "spec": {"targetRefs": [target], "timeout": timeout}}));
+        (1..=2).for_each(|last| all_vote(&mut world, last, false));
+        ready(&world).len()
+    };
+    assert_eq!(ready_when_down(json!({"active": {}}), false), 0);
+    assert_eq!(ready_when_down(json!({"active": {}, "panicThreshold": 1}), false), 2);
+    assert_eq!(ready_when_down(json!({"active": {}}), true), 2);
+    assert_eq!(ready_when_down(json!({"active": {"type": "HTTP"}}), true), 0);
+}
+
+#[test]
+fn the_last_endpoint_is_not_held_down() {
+    let mut world = world(2, json!({"active": {}}));
+    for up in [false, true, false, true] {
+        all_vote(&mut world, 1, up);
+    }
+    assert_eq!(ready(&world), [2]);
+    all_vote(&mut world, 2, false);
+    assert_eq!(ready(&world), [1]);
+    all_vote(&mut world, 1, false);
+    all_vote(&mut world, 1, true);
+    assert_eq!(ready(&world), [1]);
+}
+
+#[test]
+fn a_new_endpoint_that_fails_gets_that_reason() {
+    let mut world = world(2, json!({"active": {"initialState": "Down"}}));
+    all_vote(&mut world, 1, false);
+    assert_eq!(
+        world.state.verdict(&endpoint(&world, 1)).expect("a status").reason,
+        "connection refused"
+    );
+}
+
+#[test]
+fn probes_that_make_the_server_work_are_rarer_and_all_are_patient() {
+    for (active, interval_and_timeout) in [
+        (json!({}), (500, 2000)),
+        (json!({"type": "HTTP"}), (2000, 2000)),
+        (json!({"proxyProtocol": "V2"}), (2000, 2000)),
+        (json!({"type": "HTTP", "interval": "100ms"}), (100, 2000)),
+        (json!({"interval": "5s"}), (5000, 5000)),
+        (json!({"timeout": "1s"}), (500, 1000)),
+    ] {
+        let check = endpoint(&world(1, json!({ "active": active })), 1).check;
+        assert_eq!((check.interval_ms, check.timeout_ms), interval_and_timeout, "{active}");
+    }
+}
+
+#[test]
+fn finalizing_names_the_new_defaults_with_the_fields_that_prevent_them() {
+    use guideway_resources::level;
+    let mut world = World::at_level(level::PREVIOUS);
+    world.create(gateway("g", json!([tcp("pg", 5432)])));
+    world.create(checked(2, json!({"active": {"type": "HTTP"}})));
+    world.create(route(
+        "r",
+        "g",
+        json!([{"group": "guideway.dev", "kind": "Backend", "name": "b"}]),
+    ));
+    let changes = |world: &World| crate::level_changes::level_changes(&world.state, level::CURRENT);
+    assert_eq!(
+        changes(&world)[0].remedy,
+        "in its healthCheck, set panicThreshold: 1, and active.interval: 500ms, and active.timeout: 500ms"
+    );
+    world.replace(checked(
+        2,
+        json!({"active": {"type": "HTTP", "interval": "500ms", "timeout": "500ms"}, "panicThreshold": 1}),
+    ));
+    assert_eq!(changes(&world), []);
+}

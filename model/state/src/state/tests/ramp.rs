@@ -205,3 +205,29 @@ fn unmasked_endpoint_ramps_if_rate_limit_allows() {
     vote(&mut world, 4, true);
     assert!(has(&world, 4, (1, 33)), "{:?}", rows(&world, 4));
 }
+
+#[test]
+fn endpoints_that_are_new_together_share_evenly_from_their_first_check() {
+    let mut world = World::new();
+    world.create(gateway("g", json!([tcp("pg", 5432)])));
+    let starting_down = |count| {
+        let mut json = starting(count, "60s");
+        json["spec"]["healthCheck"]["active"]["initialState"] = json!("Down");
+        json
+    };
+    world.create(starting_down(10));
+    world.create(route(
+        "r",
+        "g",
+        json!([{"group": "guideway.dev", "kind": "Backend", "name": "b"}]),
+    ));
+    (1..=9).for_each(|last| vote(&mut world, last, true));
+    assert!((1..=9).all(|last| has(&world, last, (1, 9))));
+
+    // One that has failed, or is added later, starts slowly.
+    vote(&mut world, 10, false);
+    world.replace(starting_down(11));
+    vote(&mut world, 10, true);
+    vote(&mut world, 11, true);
+    assert!(has(&world, 10, (1, 38)) && has(&world, 11, (1, 38)));
+}

@@ -43,35 +43,38 @@ impl Clock {
 }
 
 #[test]
-fn address_is_removable_after_a_minute() {
+fn the_first_answer_that_omits_an_address_removes_it() {
     let mut clock = Clock::new();
-    assert!(clock.answer(0, resolved(&[1, 2], 10), &[1, 2]).is_empty());
-    assert!(clock.answer(10, resolved(&[1], 10), &[1, 2]).is_empty());
-    assert!(clock.answer(69, resolved(&[1], 10), &[1, 2]).is_empty());
-    assert_eq!(clock.answer(70, resolved(&[1], 10), &[1, 2]), addresses(&[2]));
-    // One appearance resets the timer.
-    assert!(clock.answer(80, resolved(&[1, 2], 10), &[1, 2]).is_empty());
-    assert!(clock.answer(90, resolved(&[1], 10), &[1, 2]).is_empty());
-    assert!(clock.answer(149, resolved(&[1], 10), &[1, 2]).is_empty());
-    assert_eq!(clock.answer(150, resolved(&[1], 10), &[1, 2]), addresses(&[2]));
+    assert!(clock.answer(0, resolved(&[1], 1), &[]).is_empty());
+    assert_eq!(clock.answer(1, resolved(&[2], 1), &[1]), addresses(&[1]));
+    assert!(clock.answer(2, resolved(&[2], 1), &[2]).is_empty());
+    assert_eq!(clock.answer(3, resolved(&[1], 1), &[2]), addresses(&[2]), "a failback");
 }
 
 #[test]
-fn removal_waits_three_times_longest_ttl() {
+fn a_node_without_earlier_answers_needs_two_equal_ones() {
     let mut clock = Clock::new();
-    assert!(clock.answer(0, resolved(&[1], 5), &[1, 2]).is_empty());
-    // A resolver that caches counts the TTL down.
-    assert!(clock.answer(5, resolved(&[1], 100), &[1, 2]).is_empty());
-    assert!(clock.answer(299, resolved(&[1], 1), &[1, 2]).is_empty());
-    assert_eq!(clock.answer(300, resolved(&[1], 1), &[1, 2]), addresses(&[2]));
+    assert!(clock.answer(0, resolved(&[1], 1), &[1, 2]).is_empty());
+    assert_eq!(clock.answer(1, resolved(&[1], 1), &[1, 2]), addresses(&[2]));
+}
+
+/// Returns the time at which a server that has alternated between two addresses is believed to have dropped the second.
+fn removal_after_alternating(ttl_s: u64) -> Option<u64> {
+    let mut clock = Clock::new();
+    for last in [1, 2, 1, 2, 1, 2] {
+        clock.answer(0, resolved(&[last], ttl_s), &[1, 2]);
+    }
+    (0..1000)
+        .step_by(10)
+        .find(|seconds| !clock.answer(*seconds, resolved(&[1], ttl_s), &[1, 2]).is_empty())
 }
 
 #[test]
-fn long_ttl_is_capped() {
-    let mut clock = Clock::new();
-    assert!(clock.answer(0, resolved(&[1], 86_400), &[1, 2]).is_empty());
-    assert!(clock.answer(899, resolved(&[1], 86_400), &[1, 2]).is_empty());
-    assert_eq!(clock.answer(900, resolved(&[1], 86_400), &[1, 2]), addresses(&[2]));
+fn changing_subsets_keep_an_address_for_twenty_answers_or_three_capped_ttls() {
+    assert_eq!(
+        [1, 100, 86_400].map(removal_after_alternating),
+        [190, 300, 900].map(Some)
+    );
 }
 
 /// Models a server that returns a random eight of twenty addresses.
