@@ -6,7 +6,6 @@
 //! separately.
 
 mod entry;
-mod file;
 mod quota;
 mod rate_limit;
 mod reader;
@@ -19,10 +18,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use guideway_log_file::{Limits, LogFile, Readers};
 use guideway_state::admin_request::AdminRequest;
 use tokio::sync::mpsc;
 
-use self::file::RotatedFile;
 use self::quota::Quota;
 use self::rate_limit::RateLimiter;
 use self::writer::Writer;
@@ -109,7 +108,12 @@ impl AuditLog {
             path: config.path.clone(),
             source,
         };
-        let file = RotatedFile::open(&config.path, config.max_bytes, config.kept_files).map_err(failed)?;
+        let limits = Limits {
+            max_bytes: config.max_bytes,
+            kept_files: config.kept_files,
+            reserved_bytes: 0,
+        };
+        let file = LogFile::open(&config.path, limits, Readers::Owner).map_err(failed)?;
         let (lines, queue) = mpsc::channel(config.queue.max(1));
         let limiter = Arc::new(RateLimiter::default());
         let capacity = config.max_bytes.saturating_mul(u64::from(config.kept_files) + 1);

@@ -10,7 +10,7 @@ use guideway_plan::node::{Incarnation, NodeId};
 
 use crate::core::selection::TryLimits;
 
-pub use guideway_accounting::{AccessLogConfig, AccessLogSink, AccessLogTarget};
+pub use guideway_accounting::{AccessLogConfig, AccessLogLimits, AccessLogSink, AccessLogTarget};
 
 /// The startup configuration. [`DataPlane::start`](crate::DataPlane::start) validates it.
 #[derive(Clone, Debug)]

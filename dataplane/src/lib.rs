@@ -102,7 +102,7 @@ pub use crate::io::memory;
 pub use crate::io::host;
 
 pub use crate::config::error::StartError;
-pub use crate::config::{AccessLogConfig, AccessLogSink, AccessLogTarget, Config, Driver};
+pub use crate::config::{AccessLogConfig, AccessLogLimits, AccessLogSink, AccessLogTarget, Config, Driver};
 pub use crate::control::plane::{Answer, DataPlane, DataPlaneStats, Observer, ShutdownReport};
 pub use crate::control::plane::{ClusterLimits, ExternalReporter, LeaseTable};
 pub use crate::core::close_reason::CloseReason;

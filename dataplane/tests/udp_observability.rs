@@ -31,8 +31,7 @@ impl Watched {
         let bed = TestBed::start(Config {
             access_log: AccessLogConfig {
                 target: AccessLogTarget::File(log.path().into()),
-                open_lines: false,
-                sink: None,
+                ..AccessLogConfig::default()
             },
             ..config(driver)
         });

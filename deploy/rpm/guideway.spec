@@ -9,7 +9,7 @@ Release: %{guideway_release}
 Summary: Clustered layer-4 load balancer
 License: %{guideway_license}
 Packager: %{guideway_maintainer}
-Recommends: iproute, logrotate
+Recommends: iproute
 
 %description
 Guideway balances TCP, UDP and TLS traffic. Its nodes share one configuration
@@ -25,7 +25,6 @@ cp -a %{guideway_root}/. %{buildroot}
 /usr/lib/systemd/system/guideway.service
 /usr/lib/sysctl.d/50-guideway.conf
 /usr/lib/firewalld/services/guideway.xml
-%config(noreplace) /etc/logrotate.d/guideway
 %config(noreplace) /etc/fail2ban/*/guideway.conf
 /usr/share/doc/guideway
 /usr/share/guideway

@@ -78,7 +78,6 @@ in_chroot() {
     ls "/usr/share/$file"
   done
   guideway check-config --config /usr/share/doc/guideway/examples/guideway.toml >/dev/null
-  logrotate --debug /etc/logrotate.d/guideway
   ls /etc/fail2ban/{action,filter}.d/guideway.conf
   systemd-analyze verify guideway.service
   # The unit's own command line and environment.
@@ -177,10 +176,9 @@ under_systemd() {
   route
   eventually 30 grep '"event":"close"' /var/log/guideway/access.log
   [[ $(journalctl --unit guideway) != *'"event":"close"'* ]]
-  logrotate --force /etc/logrotate.d/guideway
-  eventually 30 test -e /var/log/guideway/access.log
-  [[ -s /var/log/guideway/access.log.1 ]]
-  echo 'ok: the access log stays out of the journal, and rotates'
+  echo 'ok: the access log stays out of the journal'
+  eventually 30 compgen -G '/var/lib/guideway-backups/*.backup'
+  echo 'ok: the node backs up by itself'
   exec 3<>/dev/tcp/127.0.0.1/7
   echoes
   hands_over systemctl reload guideway

@@ -6,7 +6,7 @@ cd "$(dirname "$0")/../.."
 
 suite=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)
 cache=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}/tmp")
-packages=$(IFS=, && echo "systemd,logrotate${1:+,$*}")
+packages=$(IFS=, && echo "systemd${1:+,$*}")
 archive=$cache/debian-$suite-${ARCH:+$ARCH-}${packages//,/-}.tar
 mkdir -p "$cache"
 exec 9>"$archive.lock"

@@ -6,9 +6,9 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
+use guideway_log_file::numbered;
 use serde_json::{Map, Value};
 
-use super::file::numbered;
 use crate::ports::{AuditLine, AuditPage, AuditPosition, AuditQuery, AuditTest};
 
 /// Maximum bytes scanned per query. The response then has a cursor to continue from.

@@ -97,28 +97,23 @@ async fn failed_change_set_lines_are_rate_limited() {
 }
 
 #[test]
-fn deleted_file_is_recreated_on_rotation() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let path = directory.path().join("audit.log");
-    let mut file = RotatedFile::open(&path, 10, 0).expect("opened");
-    file.append("twelve bytes").expect("written");
-    std::fs::remove_file(&path).expect("the file exists");
-    file.append("after it").expect("written to a new file");
-    assert_eq!(std::fs::read_to_string(&path).expect("there"), "after it\n");
-}
-
-#[test]
 fn scan_limit_returns_cursor() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("audit.log");
-    let mut file = RotatedFile::open(&path, 5 << 20, 3).expect("opened");
+    let limits = Limits {
+        max_bytes: 5 << 20,
+        kept_files: 3,
+        reserved_bytes: 0,
+    };
+    let mut file = LogFile::open(&path, limits, Readers::Owner).expect("opened");
+    let mut append = |line: &str| file.append(format!("{line}\n").as_bytes());
     let line = |name: &str| record(name).line("one");
-    file.append(&line("wanted")).expect("written");
+    append(&line("wanted")).expect("written");
     // Lines that are not JSON are skipped, even oversized ones.
-    file.append(&"x".repeat(2 << 20)).expect("written");
+    append(&"x".repeat(2 << 20)).expect("written");
     let others = (9 << 20) / line("other").len();
     for _ in 0..others {
-        file.append(&line("other")).expect("written");
+        append(&line("other")).expect("written");
     }
     let mut query = AuditQuery {
         tests: vec![AuditTest {

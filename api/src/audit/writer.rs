@@ -5,10 +5,10 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
+use guideway_log_file::LogFile;
 use tokio::sync::mpsc;
 
 use super::AuditSink;
-use super::file::RotatedFile;
 use super::quota::Quota;
 use super::rate_limit::RateLimiter;
 use super::record::Record;
@@ -19,7 +19,7 @@ const WINDOW: Duration = Duration::from_secs(600);
 
 /// Writes queued lines to the file, and the drop counts after each window.
 pub(super) struct Writer {
-    file: RotatedFile,
+    file: LogFile,
     sink: Option<AuditSink>,
     queue: mpsc::Receiver<String>,
     limiter: Arc<RateLimiter>,
@@ -39,7 +39,7 @@ impl Wake for Unpark {
 
 impl Writer {
     pub(super) fn new(
-        file: RotatedFile,
+        file: LogFile,
         sink: Option<AuditSink>,
         queue: mpsc::Receiver<String>,
         (limiter, quota): (Arc<RateLimiter>, Arc<Quota>),
@@ -93,7 +93,7 @@ impl Writer {
         if let Some(sink) = &self.sink {
             sink(line);
         }
-        match self.file.append(line) {
+        match self.file.append(format!("{line}\n").as_bytes()) {
             Ok(()) => {
                 metrics::audit_written(line.lines().count());
                 self.failing = false;

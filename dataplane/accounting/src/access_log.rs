@@ -2,28 +2,27 @@
 //!
 //! The thread `access-log` owns the output. It exits when every [`Batch`] is dropped and the queue is empty, so
 //! shutdown loses no queued line. If the queue is full or a write fails, lines are dropped and counted; a worker never
-//! waits. A rotated file is reopened within a second.
+//! waits.
 //!
 //! A queued batch is charged to the namespace with the most lines in it. Beyond that namespace's share, only its lines are
 //! dropped.
 
 pub(crate) mod config;
 pub(crate) mod line;
-mod output;
 
 use std::collections::BTreeMap;
-use std::io;
+use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use guideway_log_file::{LogFile, Readers};
 use metrics::Counter;
 
 use crate::access_log::config::{AccessLogConfig, AccessLogSink, AccessLogTarget};
 use crate::access_log::line::Line;
-use crate::access_log::output::{LogFile, Output};
 use crate::shares::Shares;
 use crate::traffic::lock;
 
@@ -31,8 +30,8 @@ use crate::traffic::lock;
 const BATCH: usize = 64;
 /// Batches of one namespace that may wait for the writer: 16 384 lines. Beyond them its lines are dropped and counted.
 const QUEUE: usize = 256;
-/// How often the writer checks for log rotation.
-const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
+/// How soon an idle writer notices that its file has been renamed.
+const REOPEN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Lines, and the namespace that is charged for them.
 type Queued = (String, Vec<Line>);
@@ -69,9 +68,11 @@ impl AccessLog {
             AccessLogTarget::Off => Output::None,
             AccessLogTarget::Stdout => Output::Stdout(io::stdout()),
             AccessLogTarget::File(path) => {
-                Output::File(LogFile::open(path).map_err(|source| AccessLogError::Open {
-                    path: path.clone(),
-                    source,
+                Output::File(LogFile::open(path, config.limits, Readers::Umask).map_err(|source| {
+                    AccessLogError::Open {
+                        path: path.clone(),
+                        source,
+                    }
                 })?)
             }
         };
@@ -166,6 +167,22 @@ impl Batch {
     }
 }
 
+enum Output {
+    None,
+    Stdout(io::Stdout),
+    File(LogFile),
+}
+
+impl Output {
+    fn write(&mut self, text: &[u8]) -> io::Result<()> {
+        match self {
+            Output::None => Ok(()),
+            Output::Stdout(stdout) => stdout.write_all(text).and_then(|()| stdout.flush()),
+            Output::File(file) => file.append(text),
+        }
+    }
+}
+
 fn write_lines(
     queue: &Receiver<Queued>,
     shares: &Mutex<Shares>,
@@ -175,29 +192,26 @@ fn write_lines(
 ) {
     let mut text = Vec::new();
     let mut failing = false;
-    let mut follow_at = Instant::now() + FOLLOW_INTERVAL;
     loop {
-        let lines = match queue.recv_timeout(follow_at.saturating_duration_since(Instant::now())) {
-            Ok((namespace, lines)) => {
-                lock(shares).release(&namespace);
-                lines
+        let (namespace, lines) = match (queue.recv_timeout(REOPEN_INTERVAL), &mut output) {
+            (Ok(queued), _) => queued,
+            (Err(RecvTimeoutError::Disconnected), _) => return,
+            (Err(RecvTimeoutError::Timeout), Output::File(file)) => {
+                file.reopen();
+                continue;
             }
-            Err(RecvTimeoutError::Timeout) => Vec::new(),
-            Err(RecvTimeoutError::Disconnected) => return,
+            (Err(RecvTimeoutError::Timeout), Output::None | Output::Stdout(_)) => continue,
         };
-        if Instant::now() >= follow_at {
-            output.follow();
-            follow_at = Instant::now() + FOLLOW_INTERVAL;
-        }
+        lock(shares).release(&namespace);
         text.clear();
         for line in &lines {
             line.write(&mut text);
         }
-        if let Some(sink) = sink.filter(|_| !text.is_empty()) {
+        if let Some(sink) = sink {
             sink.send(&text);
         }
         match output.write(&text) {
-            Ok(()) => failing = failing && lines.is_empty(),
+            Ok(()) => failing = false,
             Err(error) => {
                 dropped.increment(lines.len() as u64);
                 if !failing {

@@ -25,8 +25,7 @@ pub(crate) fn logged(driver: Driver, change: impl FnOnce(&mut Config)) -> (Confi
     let mut config = Config {
         access_log: AccessLogConfig {
             target: AccessLogTarget::File(log.path().into()),
-            open_lines: false,
-            sink: None,
+            ..AccessLogConfig::default()
         },
         ..config(driver)
     };

@@ -367,6 +367,21 @@ pub(crate) const ACCESS_LOG_TO: Key = Key {
         replaces the default; the systemd unit sets it to /var/log/guideway/access.log.",
 };
 
+pub(crate) const ACCESS_LOG_MAX_BYTES: Key = Key {
+    name: "access_log.max_bytes",
+    default: Some("\"128MiB\""),
+    rule: AUDIT_MAX_BYTES.rule,
+    meaning: "Size at which the access log's file is rotated to access.log.1. Lines are dropped while its file system \
+        has less than twice store.free_space_mark free.",
+};
+
+pub(crate) const ACCESS_LOG_KEPT_FILES: Key = Key {
+    name: "access_log.kept_files",
+    default: Some("7"),
+    rule: AUDIT_KEPT_FILES.rule,
+    meaning: "Number of rotated access logs to keep; older ones are deleted.",
+};
+
 pub(crate) const ACCESS_LOG_OPEN_LINES: Key = Key {
     name: "access_log.open_lines",
     default: Some("false"),
@@ -466,6 +481,8 @@ pub const ALL: &[&Key] = &[
     &DNS_SERVERS,
     &DNS_KEEP,
     &ACCESS_LOG_TO,
+    &ACCESS_LOG_MAX_BYTES,
+    &ACCESS_LOG_KEPT_FILES,
     &ACCESS_LOG_OPEN_LINES,
     &ACCESS_LOG_SYSLOG,
     &AUDIT_TO,

@@ -170,6 +170,10 @@ pub struct Dns {
 pub struct AccessLog {
     /// The log's destination.
     pub target: AccessLogTarget,
+    /// Size at which a file is rotated.
+    pub max_bytes: u64,
+    /// Number of rotated files to keep.
+    pub kept_files: u32,
     /// Whether a session's start is written too, not only its end.
     pub open_lines: bool,
     /// The collector that gets every line too.
@@ -449,10 +453,14 @@ fn read_data(reader: &mut Reader<'_>) -> Option<Data> {
 
 fn read_access_log(reader: &mut Reader<'_>) -> Option<AccessLog> {
     let target = reader.read(&keys::ACCESS_LOG_TO, value::access_log_target);
+    let max_bytes = reader.read(&keys::ACCESS_LOG_MAX_BYTES, value::log_bytes);
+    let kept_files = reader.read(&keys::ACCESS_LOG_KEPT_FILES, value::log_files);
     let open_lines = reader.read(&keys::ACCESS_LOG_OPEN_LINES, value::boolean);
     let syslog = reader.read(&keys::ACCESS_LOG_SYSLOG, syslog::collector);
     Some(AccessLog {
         target: target?,
+        max_bytes: max_bytes?,
+        kept_files: kept_files?,
         open_lines: open_lines?,
         syslog: syslog?,
     })
@@ -460,8 +468,8 @@ fn read_access_log(reader: &mut Reader<'_>) -> Option<AccessLog> {
 
 fn read_audit(reader: &mut Reader<'_>) -> Option<Audit> {
     let target = reader.read(&keys::AUDIT_TO, value::audit_target);
-    let max_bytes = reader.read(&keys::AUDIT_MAX_BYTES, value::audit_bytes);
-    let kept_files = reader.read(&keys::AUDIT_KEPT_FILES, value::audit_files);
+    let max_bytes = reader.read(&keys::AUDIT_MAX_BYTES, value::log_bytes);
+    let kept_files = reader.read(&keys::AUDIT_KEPT_FILES, value::log_files);
     let queue = reader.read(&keys::AUDIT_QUEUE, value::queue_length);
     let patience = reader.read(&keys::AUDIT_PATIENCE, value::audit_timeout);
     let syslog = reader.read(&keys::AUDIT_SYSLOG, syslog::collector);

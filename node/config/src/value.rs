@@ -77,11 +77,11 @@ pub(super) fn audit_target(value: &DeValue<'_>) -> Option<AuditTarget> {
     }
 }
 
-pub(super) fn audit_bytes(value: &DeValue<'_>) -> Option<u64> {
+pub(super) fn log_bytes(value: &DeValue<'_>) -> Option<u64> {
     size(value, MIB, 16 * GIB)
 }
 
-pub(super) fn audit_files(value: &DeValue<'_>) -> Option<u32> {
+pub(super) fn log_files(value: &DeValue<'_>) -> Option<u32> {
     number(value, 0, 1000)
 }
 

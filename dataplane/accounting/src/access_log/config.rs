@@ -4,11 +4,15 @@ use std::fmt::Debug;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+pub use guideway_log_file::Limits as AccessLogLimits;
+
 /// Settings of the access log, which has one JSON object per line.
 #[derive(Clone, Debug, Default)]
 pub struct AccessLogConfig {
     /// The output.
     pub target: AccessLogTarget,
+    /// The limits of a file.
+    pub limits: AccessLogLimits,
     /// Also one line when a session has reached its endpoint.
     pub open_lines: bool,
     /// Receives every line too, even if `target` is [`AccessLogTarget::Off`].
@@ -29,7 +33,6 @@ pub enum AccessLogTarget {
     Off,
     /// Standard output.
     Stdout,
-    /// Append to this file, creating it if needed. After a rename or deletion, the path is reopened within a second;
-    /// until then, lines go to the old file.
+    /// Append to this file, creating it if needed. After a rename or deletion, it is created again within a second.
     File(PathBuf),
 }

@@ -134,6 +134,12 @@ fn data_plane_config(config: &Config, identity: (NodeId, Incarnation)) -> guidew
         max_affinity_entries: usize::try_from(config.data.max_affinity_entries).unwrap_or(usize::MAX),
         access_log: guideway_dataplane::AccessLogConfig {
             target,
+            limits: guideway_dataplane::AccessLogLimits {
+                max_bytes: config.access_log.max_bytes,
+                kept_files: config.access_log.kept_files,
+                // The store refuses changes at its mark, and needs room of its own until then.
+                reserved_bytes: config.store.free_space_mark.saturating_mul(2),
+            },
             open_lines: config.access_log.open_lines,
             sink: None,
         },
