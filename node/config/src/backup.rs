@@ -7,7 +7,7 @@ use super::reader::Reader;
 use super::{keys, value};
 
 /// The default of `backup.directory`, which the systemd unit creates.
-const DEFAULT_DIRECTORY: &str = "/var/lib/guideway-backups";
+pub(super) const DEFAULT_DIRECTORY: &str = "/var/lib/guideway-backups";
 
 /// When and where this node writes backups.
 #[derive(Clone, Debug, PartialEq, Eq)]

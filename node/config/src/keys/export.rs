@@ -60,7 +60,8 @@ pub(crate) const BACKUP_INTERVAL: Key = Key {
     name: "backup.interval",
     default: Some("\"off\""),
     rule: "\"off\", or a duration such as \"1h\", from 1s to 30d",
-    meaning: "Interval at which this node writes a backup of the cluster to backup.directory.",
+    meaning: "Interval at which this node writes a backup of the cluster to backup.directory. Under the systemd unit, \
+        which provides that directory, the default is \"1d\".",
 };
 
 pub(crate) const BACKUP_DIRECTORY: Key = Key {
