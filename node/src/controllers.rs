@@ -5,6 +5,7 @@ pub(crate) mod api_certificates;
 pub(crate) mod backups;
 pub(crate) mod bans;
 pub(crate) mod binds;
+pub(crate) mod browser_ca;
 pub(crate) mod change_log;
 pub(crate) mod cleanup;
 pub(crate) mod cluster_limits;

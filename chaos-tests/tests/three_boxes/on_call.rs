@@ -1,7 +1,7 @@
 //! On the install guide's cluster, an operator gets from a line in the database's log to its client, and watches it through a power cut.
 //! The browser trusts the cluster's CA as the guide says, and makes no exceptions.
 //!
-//! Needs Chromium, and the tools: certutil.
+//! Needs Chromium, and the tools: certutil, openssl.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -33,11 +33,39 @@ fn trust_authority(boxes: &Boxes) -> String {
         .iter()
         .find(|block| block.text.contains("certutil"))
         .expect("the guide has the step");
-    let copy = format!("cd {home}; cp {}/data/identity/ca.crt .", boxes.folder(1).display());
+    let copy = format!(
+        "cd {home}; cp {}/data/identity/browser-ca.crt .",
+        boxes.folder(1).display()
+    );
     boxes
         .run(4, &format!("{copy}\n{}", block.text), &[("HOME", &home)])
         .expect("the CA is trusted");
     home
+}
+
+/// Serves a foreign name with a certificate from the cluster's CA key. Chromium refuses it, but not if it trusts `ca.crt`.
+fn cluster_cannot_impersonate_a_site(boxes: &Boxes, home: &str) {
+    let identity = boxes.folder(1).join("data/identity").display().to_string();
+    let setup = format!(
+        "cd {home}; openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1 -subj /CN=bank -keyout bank.key \
+           -out bank.crt -addext subjectAltName=DNS:bank.example -addext basicConstraints=CA:FALSE -CA {identity}/ca.crt \
+           -CAkey {identity}/ca.key
+         mkdir -p trusting/.pki/nssdb; certutil -d sql:trusting/.pki/nssdb -A -t C,, -n guideway -i {identity}/ca.crt"
+    );
+    boxes.run(4, &setup, &[]).expect("a certificate");
+    let files = format!("-cert {home}/bank.crt -key {home}/bank.key -cert_chain {identity}/ca.crt");
+    let _server = boxes.start(4, &format!("openssl s_server -www -accept 127.0.0.1:443 {files}"));
+    let page = |home: &str| {
+        let command = "chromium --headless --no-sandbox --no-proxy-server --host-resolver-rules='MAP bank.example 127.0.0.1' \
+                       --dump-dom https://bank.example/ 2>&1";
+        boxes.run(4, command, &[("HOME", home)])
+    };
+    wait::until("a browser that trusts ca.crt is deceived", || {
+        page(&format!("{home}/trusting")).and_then(|page| page.contains("s_server").then_some(()).ok_or(page))
+    });
+    let page = page(home).expect("a page");
+    // Chromium's certificate errors are those from -200 on.
+    assert!(page.contains("net_error -2") && !page.contains("s_server"), "{page}");
 }
 
 /// Waits until the browser's script asks for a step.
@@ -89,9 +117,11 @@ fn a_browser_follows_a_client_from_the_servers_log_through_a_power_cut() {
     }
 
     let token = run_on(&boxes, 1, "guideway token create jane --role maintainer", "").expect("a token");
+    let home = trust_authority(&boxes);
+    cluster_cannot_impersonate_a_site(&boxes, &home);
     let variables = [
         "no_proxy=*".to_owned(),
-        format!("HOME={}", trust_authority(&boxes)),
+        format!("HOME={home}"),
         "GUIDEWAY_DASHBOARD=https://192.0.2.100:7443/ui/".to_owned(),
         format!("GUIDEWAY_TOKEN={}", token.trim()),
         format!("GUIDEWAY_LOGGED={logged}"),

@@ -4,6 +4,7 @@
 //! its lifetime. Servers and clients look the certificate up at each handshake, so a new one takes effect at once
 //! without closing connections.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 use std::path::Path;
@@ -240,6 +241,19 @@ impl Credentials {
             *floating = addresses;
         }
         Ok(())
+    }
+
+    /// Writes `browser-ca.crt`, which vouches only for these names and addresses. Blocks on the disk.
+    ///
+    /// # Errors
+    /// It could not be signed or written.
+    pub fn save_browser_certificate(
+        &self,
+        names: &BTreeSet<String>,
+        addresses: &BTreeSet<IpAddr>,
+    ) -> Result<(), CredentialsError> {
+        let pem = self.keyring().active().for_browsers(names, addresses, UnixTime::now());
+        (self.shared.dir).write(directory::BROWSER_CERTIFICATE, &pem.map_err(CredentialsError::Sign)?)
     }
 
     fn install(&self, key: &Key, floating: &[IpAddr]) -> Result<Arc<NodeCertificate>, CredentialsError> {

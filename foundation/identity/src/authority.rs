@@ -18,8 +18,12 @@ use crate::peer;
 use crate::read::{self, CertificateError};
 use crate::validity::{AUTHORITY_LIFE, Validity};
 
+mod browser;
+
 /// Maximum number of SANs in a node certificate.
 const MAX_SANS: usize = 64;
+
+const LOOPBACK: [IpAddr; 2] = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
 
 /// A failed CA operation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -254,10 +258,9 @@ fn alternative_names(subject: &NodeSubject) -> Result<Vec<SanType>, AuthorityErr
     {
         add(SanType::DnsName(name.try_into().map_err(AuthorityError::sign)?));
     }
-    let loopback = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
     // Clients never connect to a wildcard address.
     let given = subject.ips.iter().copied().filter(|ip| !ip.is_unspecified());
-    loopback
+    LOOPBACK
         .into_iter()
         .chain(given)
         .for_each(|ip| add(SanType::IpAddress(ip)));

@@ -72,7 +72,8 @@ async fn rotate_keys(args: RotateKeysArgs) -> Result<(), Failure> {
         )
     } else {
         format!(
-            "The old CA is retired and Secrets are re-encrypted. API clients need {identity}/ca.crt or a new copy of admin.kubeconfig.\n\
+            "The old CA is retired and Secrets are re-encrypted. API clients need {identity}/ca.crt or a new copy of admin.kubeconfig, and browsers \
+             {identity}/browser-ca.crt.\n\
              Keep a new copy of {identity}: later backups cannot be restored without it.\n"
         )
     };

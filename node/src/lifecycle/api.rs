@@ -40,6 +40,7 @@ pub(super) fn serve(
         tls.clone(),
         cookie_key.clone(),
     ));
+    servers.spawn(crate::controllers::browser_ca::run(consensus.clone()));
     servers.spawn(api_certificates::run(consensus.clone(), tls.clone()));
     servers.spawn(key_rotation::update_kubeconfig(
         credentials.clone(),

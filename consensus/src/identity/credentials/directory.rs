@@ -16,6 +16,8 @@ use super::keyring::StoredAuthorities;
 pub(crate) const DIRECTORY: &str = "identity";
 /// Certificate of the cluster CA.
 pub(crate) const AUTHORITY_CERTIFICATE: &str = "ca.crt";
+/// Certificate of the cluster CA for browsers, with name constraints.
+pub(crate) const BROWSER_CERTIFICATE: &str = "browser-ca.crt";
 /// Key of the cluster CA.
 pub(crate) const AUTHORITY_KEY: &str = "ca.key";
 /// The CAs with their keys, from the first rotation on.

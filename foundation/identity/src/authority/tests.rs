@@ -156,3 +156,32 @@ fn join_certificate_carries_token_and_key() {
     );
     assert!(parse_joiner(&issued[0]).is_err());
 }
+
+#[test]
+fn browser_certificate_vouches_only_for_the_cluster() {
+    let now = UnixTime::since_unix_epoch(Duration::from_secs(1_800_000_000));
+    let (authority, key) = (
+        Authority::create("c1", now).expect("a CA"),
+        Key::generate().expect("a key"),
+    );
+    let own = IpAddr::from([192, 0, 2, 1]);
+    let pem = authority.for_browsers(&["app".to_owned()].into(), &[own].into(), now);
+    let trusted = read::certificates(&pem.expect("a certificate")).expect("PEM");
+    for (name, address, is_valid) in [
+        ("app", own, true),
+        ("bank.example", own, false),
+        ("bank.app", own, false),
+        ("app", IpAddr::from([192, 0, 2, 2]), false),
+    ] {
+        let subject = NodeSubject {
+            name: name.to_owned(),
+            dns: Vec::new(),
+            ips: vec![address],
+            ..node(1)
+        };
+        let chain = authority.issue_node(&subject, &key.public(), Validity::starting(now, AUTHORITY_LIFE));
+        let chain = read::certificates(&chain.expect("a certificate")).expect("PEM");
+        let result = verify_issued(&chain, &trusted[0], now, true);
+        assert_eq!(result.is_ok(), is_valid, "{name} at {address}: {result:?}");
+    }
+}
