@@ -39,6 +39,8 @@ test.beforeEach(async ({ page }) => {
   await fromDist(page);
 });
 
+// A page whose session has ended reloads itself, and Chromium can hang if its context is closed at that moment.
+test.afterEach(({ page }) => page.goto("about:blank").catch(() => undefined));
 test.afterAll(async () => {
   idp?.stop();
   await demo?.stop();

@@ -1,6 +1,7 @@
 // Who is signed in. The token is shown to the node once, and a cookie that no script can read stands for it from then on.
 import { ApiError, ask } from "../api/http";
 import { chooseNamespace } from "./objects";
+import { forgetOthers } from "./remembered";
 import { finishSignIn } from "./sso";
 import { Store } from "./store";
 import { formatPlace, parsePlace } from "./route";
@@ -24,6 +25,8 @@ const RENEW_EVERY = 5 * 60_000;
 const PASS_EVERY = 40_000;
 /** Where a page that has come from another node says so. */
 const CAME_FROM = "guideway.came-from";
+/** Where a page says why its session has ended, for the page that is loaded next. */
+const ENDED = "guideway.ended";
 
 let pass: string | undefined;
 
@@ -38,6 +41,9 @@ export async function begin(): Promise<void> {
   } catch (error) {
     return account.set({ state: "out", why: error instanceof Error ? error.message : String(error) });
   }
+  const why = sessionStorage.getItem(ENDED);
+  sessionStorage.removeItem(ENDED);
+  if (why) return account.set({ state: "out", why });
   const place = parsePlace(location.hash);
   const brought = place.query.get("pass");
   const from = place.query.get("from");
@@ -62,6 +68,8 @@ export async function begin(): Promise<void> {
       return;
     }
   }
+  // The session has ended while no page was open.
+  if (forgetOthers()) return location.reload();
   account.set({ state: "out" });
 }
 
@@ -78,6 +86,8 @@ async function isKnown(): Promise<boolean> {
 }
 
 function take(who: Who): void {
+  // Somebody else may have signed in on another tab.
+  if (forgetOthers(who.user)) return location.reload();
   account.set({ state: "in", user: who.user, groups: who.groups, ...(who.ends ? { ends: who.ends } : {}) });
   void renewPass();
 }
@@ -96,8 +106,16 @@ export async function signOut(): Promise<void> {
   } catch (error) {
     if (!(error instanceof ApiError && error.code === 401)) throw error;
   }
+  end();
+}
+
+/** Forgets all of the session. Loading the page anew also drops what it has read. */
+function end(why?: string): void {
+  account.set({ state: "asking" });
   pass = undefined;
-  sessionStorage.clear();
+  forgetOthers();
+  if (why) sessionStorage.setItem(ENDED, why);
+  history.replaceState(null, "", location.pathname);
   location.reload();
 }
 
@@ -109,7 +127,7 @@ export function cameFrom(): string | undefined {
 }
 
 export function unauthorized(): void {
-  if (account.get().state === "in") account.set({ state: "out", why: "Your sign-in has expired or was revoked. Sign in again." });
+  if (account.get().state === "in") end("Your sign-in has expired or was revoked. Sign in again.");
 }
 
 async function renew(): Promise<void> {
