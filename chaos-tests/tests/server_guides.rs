@@ -142,7 +142,10 @@ fn nfs_admits_a_reserved_port(site: &Site) {
     };
     wait::until("the server admits the client itself", || list(site.lab.v4(SERVER)));
     let guide = blocks(site, "nfs");
-    expose_without_client_address(site, &guide[0]);
+    let unsafe_command = guide[0].trim().replace(" --preserve-client-address", "");
+    let refusal = site.lab.guideway(1, unsafe_command.trim_start_matches("guideway "));
+    assert!(refusal.is_err_and(|error| error.contains("--allow is required on port 2049")));
+    expose_without_client_address(site, &format!("{} --allow any", guide[0].trim()));
     assert!(list(site.addresses[IPV4]).is_err());
     run(site, &guide[0]);
     site.configure(&[SERVER], "");

@@ -211,3 +211,50 @@ async fn the_interval_and_the_secret_stay_for_as_long_as_the_check_can_have_them
         );
     }
 }
+
+#[tokio::test]
+async fn the_acl_is_written_with_the_service_and_stays_until_it_is_reset() {
+    let server = Server::start().await;
+    let client = Client::new(server.address);
+    let policy = format!("{GROUP}/clienttrafficpolicies/db");
+    let new = json!({"ports": [5432], "endpoints": ["10.0.0.1"], "allow": ["10.1.0.0/16", "2001:db8::7"]});
+    let created = patch(&client, "db", new.clone()).await.expect(201);
+    assert!(results(&created).contains(&"ClientTrafficPolicy Created".to_owned()));
+    let updated = patch(&client, "db", json!({"addEndpoints": ["10.0.0.2"]})).await;
+    assert_eq!(updated.expect(200)["spec"]["allow"], new["allow"]);
+    let opened = patch(&client, "db", json!({"allow": ["any"]})).await;
+    assert_eq!(opened.expect(200)["spec"]["allow"], json!(["any"]));
+    patch(&client, "db", json!({"allow": null})).await.expect(200);
+    client.get(&policy).await.expect(404);
+
+    // A setting that was added to the policy since outlasts the ACL.
+    patch(&client, "db", new).await.expect(200);
+    let limit = json!({"spec": {"connection": {"connectionLimit": {"value": 7}}}});
+    client.patch("merge", &policy, &limit).await.expect(200);
+    patch(&client, "db", json!({"allow": null})).await.expect(200);
+    let kept = client.get(&policy).await.expect(200);
+    assert_eq!(
+        (
+            kept["spec"].get("authorization"),
+            &kept["spec"]["connection"]["connectionLimit"]["value"]
+        ),
+        (None, &json!(7))
+    );
+}
+
+#[tokio::test]
+async fn no_request_makes_an_open_relay() {
+    let server = Server::start().await;
+    let client = Client::new(server.address);
+    for (spec, code) in [
+        (json!({"ports": [25], "endpoints": ["10.0.0.1"]}), 422),
+        (json!({"ports": [2525], "endpoints": ["10.0.0.1"]}), 201),
+        (json!({"addEndpoints": ["10.0.0.2:25"]}), 422),
+        (json!({"ports": [25], "allow": ["10.1.0.0/16"]}), 200),
+        (json!({"addEndpoints": ["10.0.0.2:25"]}), 200),
+        (json!({"allow": null}), 422),
+    ] {
+        let response = patch(&client, "mail", spec).await.expect(code);
+        assert_eq!(code == 422, response["message"].to_string().contains("open relay"));
+    }
+}

@@ -46,7 +46,7 @@ pub(crate) fn short_sessions_outlast_the_nat_ports(site: &mut Site) {
         assert!(output.contains("yes (NAT)"), "{output}");
     };
     expose(format!(
-        "dns --port 53 --udp --check dns:{ZONE} --to {}",
+        "dns --port 53 --allow any --udp --check dns:{ZONE} --to {}",
         named.address()
     ));
     expose(format!("web --port 80 --to {}", nginx.address()));

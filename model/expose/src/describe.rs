@@ -42,6 +42,9 @@ pub fn describe(name: &str, objects: &[Value]) -> Option<Spec> {
         issuer: stored.issuer(),
         quic: stored::has_quic(gateway),
         addresses: stored::strings(items(&gateway["addresses"]).map(|address| &address["value"])),
+        allow: stored::acl(&stored.client_policy["spec"])
+            .and_then(|acl| acl.allowed())
+            .unwrap_or_default(),
         check: check::shown(&backend["healthCheck"]),
         check_interval: text(&backend["healthCheck"]["active"]["interval"]),
         check_secret: text(&backend["healthCheck"]["active"]["secretRef"]["name"]),

@@ -1,4 +1,4 @@
-//! A service as users think of it, and the objects that it stands for: a Backend, a Gateway, routes, a policy and a certificate.
+//! A service as users think of it, and the objects that it stands for: a Backend, a Gateway, routes, policies and a certificate.
 //!
 //! It is pure. The API serves it as the kind ExposedService. The command line calls it only for a dry run without a cluster.
 #![forbid(unsafe_code)]
@@ -13,6 +13,7 @@ mod request;
 mod stored;
 
 use guideway_resources::Kind;
+use guideway_resources::resource::Authorization;
 use serde_json::Value;
 
 use self::check::Check;
@@ -32,12 +33,13 @@ pub const MANAGER: &str = "guideway-expose";
 pub const APPLY_MANAGER: &str = "guideway";
 
 /// The kinds of a service's objects, in the order of their deletion.
-pub const KINDS: [Kind; 7] = [
+pub const KINDS: [Kind; 8] = [
     Kind::BackendTrafficPolicy,
     Kind::TcpRoute,
     Kind::UdpRoute,
     Kind::TlsRoute,
     Kind::Gateway,
+    Kind::ClientTrafficPolicy,
     Kind::Backend,
     Kind::AcmeCertificate,
 ];
@@ -47,7 +49,7 @@ pub const KINDS: [Kind; 7] = [
 pub struct Plan {
     /// Manifests for a server-side apply by [`MANAGER`]. The Backend is the first.
     pub objects: Vec<Value>,
-    /// The stored objects that the service no longer has: an ACMECertificate, or the routes of other ports.
+    /// The stored objects that the service no longer has: an ACMECertificate, the policy of its ACL, or the routes of other ports.
     pub deletions: Vec<Value>,
     /// The stored endpoints that the service no longer has.
     pub removed_endpoints: Vec<String>,
@@ -103,6 +105,7 @@ struct Service {
     issuer: Option<String>,
     quic: bool,
     addresses: Vec<String>,
+    acl: Option<Authorization>,
     check: Option<Check>,
     check_interval: Option<String>,
     check_secret: Option<String>,

@@ -95,6 +95,12 @@ pub(crate) fn backend_traffic_policy(metadata: &Value, protocol: Protocol, route
     object(GUIDEWAY_API, "BackendTrafficPolicy", metadata, &spec)
 }
 
+/// A ClientTrafficPolicy for a Gateway, without settings.
+pub(crate) fn client_traffic_policy(metadata: &Value, gateway: &str) -> Value {
+    let spec = json!({ "targetRefs": [{ "group": GATEWAY_GROUP, "kind": "Gateway", "name": gateway }] });
+    object(GUIDEWAY_API, "ClientTrafficPolicy", metadata, &spec)
+}
+
 pub(crate) fn object(api_version: &str, kind: &str, metadata: &Value, spec: &Value) -> Value {
     json!({ "apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec })
 }

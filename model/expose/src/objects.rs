@@ -27,6 +27,7 @@ impl Service {
         let policy = self.policy();
         let has_settings = policy["spec"].as_object().is_some_and(|spec| spec.len() > 1);
         objects.extend((has_settings || self.reset.iter().any(|setting| setting.is_in_policy())).then_some(policy));
+        objects.extend((self.acl.is_some() || self.reset.contains(&Setting::Allow)).then(|| self.client_policy()));
         objects.extend(self.acme.then(|| self.certificate()));
         objects
     }
@@ -160,6 +161,14 @@ impl Service {
         }
         if self.preserve_client_address {
             policy["spec"]["forwarding"]["preserveClientAddress"] = json!(true);
+        }
+        policy
+    }
+
+    fn client_policy(&self) -> Value {
+        let mut policy = manifest::client_traffic_policy(&self.metadata(), &self.name);
+        if let Some(acl) = &self.acl {
+            policy["spec"]["authorization"] = json!(acl);
         }
         policy
     }

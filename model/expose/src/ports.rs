@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::{Error, Forwarding, Service, check, invalid};
+use crate::{Error, Forwarding, Service, Setting, Spec, check, invalid};
 
 /// The setting that a server needs in its service.
 #[derive(Clone, Copy)]
@@ -51,9 +51,64 @@ const DATABASES: [(u16, &str); 4] = [
     (6432, "postgresql"),
 ];
 
+/// The ports of servers that usually trust their own subnet, and so the load balancer; with the consequence.
+const TRUSTING: [(u16, &str); 5] = [
+    (25, OPEN_RELAY),
+    (465, OPEN_RELAY),
+    (587, OPEN_RELAY),
+    (53, "a DNS server that trusts its subnet would become an open resolver"),
+    (
+        2049,
+        "an NFS server that trusts its subnet would export its files to everyone",
+    ),
+];
+const OPEN_RELAY: &str = "a mail server that trusts its subnet would become an open relay";
+
 impl Service {
     fn has_port(&self, port: u16) -> bool {
         self.ports.contains(&port) || self.endpoints.iter().any(|endpoint| endpoint["port"] == port)
+    }
+
+    fn shows_clients(&self) -> bool {
+        self.preserve_client_address || self.forwarding == Some(Forwarding::DirectReturn)
+    }
+
+    /// Refuses to let every client reach such a server from the load balancer's address, unless the stored service does so already.
+    pub(crate) fn check_client_address(
+        &self,
+        stored: Option<&Spec>,
+        client_policy: &Value,
+        reset: &[Setting],
+    ) -> Result<(), Error> {
+        let had_acl = client_policy["spec"].get("authorization").is_some();
+        let was_open = |port: u16| {
+            stored.is_some_and(|old| {
+                let mut endpoints = old.endpoints.iter();
+                (old.ports.contains(&port) || endpoints.any(|endpoint| endpoint.ends_with(&format!(":{port}"))))
+                    && !(had_acl || old.preserve_client_address || old.forwarding == Some(Forwarding::DirectReturn))
+            })
+        };
+        // Another field manager may have set the ACL or the mode, and then they stay.
+        let keeps = |setting| !reset.contains(&setting);
+        let stays_closed = (had_acl && keeps(Setting::Allow))
+            || stored.is_some_and(|old| {
+                (old.preserve_client_address && keeps(Setting::PreserveClientAddress))
+                    || (old.forwarding == Some(Forwarding::DirectReturn)
+                        && self.forwarding.is_none()
+                        && keeps(Setting::Forwarding))
+            });
+        let mut ports = TRUSTING.into_iter();
+        match ports.find(|(port, _)| self.has_port(*port) && !was_open(*port)) {
+            Some((port, consequence)) if self.acl.is_none() && !self.shows_clients() && !stays_closed => Err(invalid(
+                "allow",
+                format!(
+                    "is required on port {port}, because the servers see the load balancer's address in place of their clients', and \
+                     {consequence}; name the clients, or use spec.preserveClientAddress. If the servers do not trust that address, use \
+                     spec.allow any"
+                ),
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// Refuses to make a database a single writer by the default check, which a replica passes too.
@@ -77,7 +132,7 @@ impl Service {
     /// One line for each need that the service's ports, or those of its endpoints, suggest and that it does not meet.
     pub(crate) fn port_advice(&self) -> impl Iterator<Item = &'static str> {
         let is_met = |need| match need {
-            Need::ClientAddress => self.preserve_client_address || self.forwarding == Some(Forwarding::DirectReturn),
+            Need::ClientAddress => self.shows_clients(),
             Need::Affinity => self.affinity || self.affinity_group.is_some() || self.endpoints.len() < 2,
             Need::Login => self.check_secret.is_some(),
         };

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use guideway_resources::resource::Authorization;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -60,6 +61,9 @@ pub struct Spec {
     /// IP addresses to listen on, or names of IPAddressPools. Default: an address of a pool with autoAssign, or else the nodes' own.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<String>,
+    /// The addresses and CIDRs of the clients to admit, or `any`. Default: those that the nodes' firewalls admit.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub allow: Vec<String>,
     /// The health check, as `guideway expose --check` takes it, such as `postgresql` or `http:/healthz`. Default: tcp, or passive for UDP.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub check: Option<String>,
@@ -99,6 +103,7 @@ pub struct Spec {
 pub enum Setting {
     Standby,
     Addresses,
+    Allow,
     Check,
     CheckInterval,
     CheckSecret,
@@ -156,6 +161,7 @@ impl Service {
             issuer: text(spec, "issuer", dns_label)?,
             quic: switch("quic")?,
             addresses: list(spec, "addresses", not_empty)?,
+            acl: acl(spec)?,
             check: text(spec, "check", check::parse)?,
             check_interval: text(spec, "checkInterval", duration)?,
             check_secret: text(spec, "checkSecret", not_empty)?,
@@ -185,6 +191,12 @@ fn resets(spec: &Value) -> Result<Vec<Setting>, Error> {
         all.extend(Setting::deserialize(Value::from(name.as_str())));
     }
     Ok(all)
+}
+
+fn acl(spec: &Value) -> Result<Option<Authorization>, Error> {
+    let clients = list(spec, "allow", not_empty)?;
+    let acl = (!clients.is_empty()).then(|| Authorization::allowing(&clients));
+    acl.transpose().map_err(|rule| invalid("allow", rule))
 }
 
 fn weights(spec: &Value) -> Result<Vec<Weight>, Error> {

@@ -3,7 +3,7 @@
 //! Server-side apply removes the fields that their manager omits, so the service's fields are sent again. Those of other managers stay
 //! without that.
 
-use guideway_resources::resource::Listener;
+use guideway_resources::resource::{Authorization, Listener};
 use serde_json::{Value, json};
 
 use crate::check::Check;
@@ -16,6 +16,7 @@ pub(crate) struct Stored<'a> {
     pub(crate) backend: &'a Value,
     pub(crate) gateway: &'a Value,
     pub(crate) policy: &'a Value,
+    pub(crate) client_policy: &'a Value,
     pub(crate) certificate: &'a Value,
     /// The route with the service's name, and its protocol.
     pub(crate) route: Option<(Protocol, &'a Value)>,
@@ -43,6 +44,7 @@ impl<'a> Stored<'a> {
             backend,
             gateway,
             policy,
+            client_policy: find("ClientTrafficPolicy").unwrap_or(&Value::Null),
             certificate,
             route,
             routes: own.filter(is_route).collect(),
@@ -94,6 +96,7 @@ impl Service {
         let is_required = |one: &&Value| one["kind"] == "Backend" || one["kind"] == "Gateway";
         let has_name = |one: &&Value| one["metadata"]["name"] == self.name.as_str();
         self.check_names(objects.iter().filter(is_required).filter(has_name))?;
+        let reset = self.reset.clone();
         let is_new_writer =
             self.single_writer && self.check.is_none() && stored.backend["spec"]["singleWriter"].is_null();
         self.fill_omitted(&stored)?;
@@ -101,6 +104,11 @@ impl Service {
         if is_new_writer {
             self.check_writer_port(stored.backend)?;
         }
+        self.check_client_address(
+            crate::describe(&self.name, objects).as_ref(),
+            stored.client_policy,
+            &reset,
+        )?;
         let wanted = self.objects();
         let is_wanted = |object: &Value| {
             wanted
@@ -111,6 +119,7 @@ impl Service {
         let certificate = Some(stored.certificate).filter(|one| !one.is_null() && self.reset.contains(&Setting::Acme));
         let obsolete = certificate
             .into_iter()
+            .chain(Some(stored.client_policy).filter(|one| !one.is_null() && reset.contains(&Setting::Allow)))
             .chain(stored.routes)
             .filter(|object| !is_wanted(object));
         let endpoints = self.backend_endpoints();
@@ -156,6 +165,7 @@ impl Service {
         if self.addresses.is_empty() && keeps(Setting::Addresses) {
             self.addresses = strings(items(&gateway["addresses"]).map(|address| &address["value"]));
         }
+        fill_acl(self, stored.client_policy);
         fill_policy(self, stored.policy);
         self.reset
             .retain(|setting| !setting.is_in_policy() || !stored.policy.is_null());
@@ -250,6 +260,21 @@ fn fill_endpoints(service: &mut Service, objects: &Stored<'_>) {
                 given["weight"] = weight.clone();
             }
         }
+    }
+}
+
+pub(crate) fn acl(policy_spec: &Value) -> Option<Authorization> {
+    serde_json::from_value(policy_spec["authorization"].clone()).ok()
+}
+
+/// Keeps the ACL. After a reset, its policy stays only if that has other settings.
+fn fill_acl(service: &mut Service, policy: &Value) {
+    if !service.reset.contains(&Setting::Allow) {
+        service.acl = service.acl.take().or_else(|| acl(&own_spec(policy)));
+    }
+    let mut fields = policy["spec"].as_object().into_iter().flat_map(|spec| spec.keys());
+    if fields.all(|field| field == "targetRefs" || field == "authorization") {
+        service.reset.retain(|setting| *setting != Setting::Allow);
     }
 }
 

@@ -43,6 +43,11 @@ fn each_invalid_field_is_named() {
         ("affinity", json!({"affinity": "yes"})),
         ("affinityGroup", json!({"affinityGroup": "VPN"})),
         ("idleTimeout", json!({"idleTimeout": "0s"})),
+        ("allow", json!({"allow": ["10.0.0.0/33"]})),
+        ("allow", json!({"allow": ["any", "10.0.0.0/8"]})),
+        ("allow", json!({"ports": [25]})),
+        ("allow", json!({"ports": [2525], "endpoints": ["10.0.0.1:25"]})),
+        ("allow", json!({"ports": [53], "protocol": "UDP"})),
         ("reset", json!({"reset": ["ports"]})),
     ] {
         match db(spec.clone()) {
@@ -109,7 +114,7 @@ fn a_well_known_port_gets_advice_until_it_is_followed() {
             "preserveClientAddress",
         ),
         (
-            json!({"ports": [2049], "endpoints": two}),
+            json!({"ports": [2049], "endpoints": two, "allow": ["any"]}),
             "--preserve-client-address",
             "preserveClientAddress",
         ),

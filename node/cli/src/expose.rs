@@ -67,6 +67,10 @@ pub(super) struct ExposeArgs {
     /// autoAssign, which is shared with other services if none is free; or else the nodes' own
     #[arg(long = "address", value_name = "ADDRESS", value_parser = NonEmptyStringValueParser::new())]
     addresses: Vec<String>,
+    /// Address or CIDR of the clients to admit, or any; repeatable. It is an ACL, which lets mode Auto bypass the nodes' firewalls.
+    /// Default: the clients that those admit
+    #[arg(long, value_name = "CIDR", value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
+    allow: Vec<String>,
     /// Health check: tcp, tls, http, http:PATH, https, https:PATH, grpc, grpc:SERVICE, dns, dns:ZONE, ntp, postgresql, mysql, galera,
     /// redis, mqtt, smtp, quic, passive or none.
     /// Default: tcp; with --udp passive, or none with DirectReturn
@@ -129,6 +133,7 @@ enum Setting {
     Standby,
     #[serde(rename = "addresses")]
     Address,
+    Allow,
     Check,
     CheckInterval,
     CheckSecret,

@@ -38,7 +38,7 @@ pub(super) fn notice(routes: &[String]) -> String {
     let named = super::output::first_names(routes);
     let named = terminal::field(&named);
     format!(
-        "Open to every client: {named}.\nForwarded packets bypass the nodes' firewalls; to restrict them, set `authorization` in a \
+        "Open to every client: {named}.\nTo restrict clients, use `guideway expose --allow`, or `authorization` in a \
          ClientTrafficPolicy.\n"
     )
 }

@@ -2089,8 +2089,8 @@ export interface components {
             agent?: components["schemas"]["dev.guideway.v1alpha1.AgentHealthCheck"];
             /**
              * Format: int32
-             * @description If fewer than this percentage of a backendRef's endpoints are healthy, new sessions go to all of them; 0 never uses an
-             *     unhealthy endpoint. Default: all are used only when none is healthy.
+             * @description If fewer than this percentage of a backendRef's endpoints are healthy, new sessions go to all of them. Default 0: an
+             *     unhealthy endpoint is never used.
              */
             panicThreshold?: number;
             /** @description What happens to TCP sessions when the cluster marks their endpoint down. UDP flows always move to another endpoint. */
@@ -2105,7 +2105,7 @@ export interface components {
              * @default TCP
              */
             type: components["schemas"]["dev.guideway.v1alpha1.ActiveHealthCheckType"];
-            /** @description Interval between probes while the endpoint's state is stable. Default 500ms. */
+            /** @description Interval between probes while the endpoint's state is stable. Default 2s, or 500ms for a TCP probe that only connects. */
             interval?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
             /** @description Interval between probes while the endpoint's state is unknown or changing. Default: a fifth of the interval. */
             retryInterval?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
@@ -2115,7 +2115,7 @@ export interface components {
             initialState?: components["schemas"]["dev.guideway.v1alpha1.InitialHealthState"];
             /** @description The PROXY header that probes send. Default: that of sessions, and none if the probe has another address or port. */
             proxyProtocol?: components["schemas"]["dev.guideway.v1alpha1.HealthCheckProxyProtocol"];
-            /** @description Timeout of a probe. Default: the interval. */
+            /** @description Timeout of a probe. Default: 2s, or the interval if that is longer. */
             timeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
             /** @description Timeout for a probe's TCP connect. If set, `timeout` starts once the probe is connected. */
             connectTimeout?: components["schemas"]["dev.guideway.v1alpha1.Duration"];
@@ -2131,16 +2131,17 @@ export interface components {
             healthyThreshold?: number;
             /** @description Another address or port to probe instead of the endpoint's. */
             overrides?: components["schemas"]["dev.guideway.v1alpha1.HealthCheckOverrides"];
+            /** @description The login of type PostgreSQL, MySQL, Galera or Redis. Default: the user `guideway` without a password. */
+            secretRef?: components["schemas"]["dev.guideway.v1alpha1.HealthCheckSecret"];
+            /** @description The servers that pass type PostgreSQL, MySQL or Redis. Default: Primary for a single writer that no quorum elects, and otherwise Any. */
+            role?: components["schemas"]["dev.guideway.v1alpha1.DatabaseRole"];
             /** @description Settings for type HTTP. */
             http?: components["schemas"]["dev.guideway.v1alpha1.HttpActiveHealthCheck"];
             /** @description Settings for type TCP; absent means that a successful connect is enough. */
             tcp?: components["schemas"]["dev.guideway.v1alpha1.TcpActiveHealthCheck"];
             /** @description Settings for type UDP. */
             udp?: components["schemas"]["dev.guideway.v1alpha1.UdpActiveHealthCheck"];
-            /**
-             * @description Settings for type TLS. With TCP, HTTP, GRPC, Redis, MQTT, SMTP or Galera, runs the probe over TLS. Without a CA, any
-             *     certificate is accepted.
-             */
+            /** @description Settings for type TLS. With another type that uses TCP, runs the probe over TLS. Without a CA, any certificate is accepted. */
             tls?: components["schemas"]["dev.guideway.v1alpha1.TlsActiveHealthCheck"];
             /** @description Settings for type DNS. */
             dns?: components["schemas"]["dev.guideway.v1alpha1.DnsActiveHealthCheck"];
@@ -2175,6 +2176,19 @@ export interface components {
              */
             ip?: string;
         };
+        /** @description The login of a database check. */
+        "dev.guideway.v1alpha1.HealthCheckSecret": {
+            /**
+             * @description Name of a Secret of type `guideway.dev/health-check` in the same namespace, with the keys `username`, `password` and optionally
+             *     `database`.
+             */
+            name: string;
+        };
+        /**
+         * @description The servers that pass a database check.
+         * @enum {string}
+         */
+        "dev.guideway.v1alpha1.DatabaseRole": "Any" | "Primary" | "Replica";
         /** @description An HTTP/1.1 probe. */
         "dev.guideway.v1alpha1.HttpActiveHealthCheck": {
             /** @description Request path, such as `/primary`. Default `/`. */
@@ -5930,8 +5944,14 @@ export interface components {
                 quic?: boolean;
                 /** @description IP addresses to listen on, or names of IPAddressPools. Default: an address of a pool with autoAssign, or else the nodes' own. */
                 addresses?: string[];
+                /** @description The addresses and CIDRs of the clients to admit, or `any`. Default: those that the nodes' firewalls admit. */
+                allow?: string[];
                 /** @description The health check, as `guideway expose --check` takes it, such as `postgresql` or `http:/healthz`. Default: tcp, or passive for UDP. */
                 check?: string;
+                /** @description The time between probes. Default: 2s, or 500ms for the check tcp. */
+                checkInterval?: string;
+                /** @description The Secret that the check postgresql, mysql, galera or redis logs in with. */
+                checkSecret?: string;
                 /** @description Closes the TCP connections of an endpoint when it fails its health check. */
                 closeOnDown?: boolean;
                 /**
@@ -5948,7 +5968,7 @@ export interface components {
                 /** @description Closes sessions that have had no data for this long. Default: 1h, or 60s for UDP. */
                 idleTimeout?: string;
                 /** @description Fields that return to their defaults before the others apply. Only in a request. */
-                reset?: ("standby" | "addresses" | "check" | "closeOnDown" | "forwarding" | "preserveClientAddress" | "quic" | "acme" | "issuer" | "singleWriter" | "weights" | "affinity" | "affinityGroup" | "idleTimeout")[];
+                reset?: ("standby" | "addresses" | "allow" | "check" | "checkInterval" | "checkSecret" | "closeOnDown" | "forwarding" | "preserveClientAddress" | "quic" | "acme" | "issuer" | "singleWriter" | "weights" | "affinity" | "affinityGroup" | "idleTimeout")[];
             };
             /** @description Where it serves, and the result of a write. */
             status?: {

@@ -142,6 +142,7 @@ function Fields({ form, invalid, change }: { form: ExposeForm; invalid: ReturnTy
       {field("endpoints", "Endpoints", "Required. One HOST:PORT per line, by IP address or DNS name. A HOST alone gets the service’s ports.", (control) => <textarea {...control} rows={4} autoCapitalize="none" spellCheck={false} />)}
       {field("standby", "Standby", "Endpoints that take traffic only while no other answers.")}
       {field("addresses", "Addresses", "IP addresses or names of IPAddressPools. Default: a free address of a pool with autoAssign, or else the nodes’ own.")}
+      {field("allow", "Allowed clients", "IP addresses or CIDRs, or “any”. Default: those that the nodes’ firewalls admit.")}
       <div className="filters">
         {field("check", "Health check", "Default: TCP, or passive for UDP.", select([["", "default"], ...CHECKS.map((type): [string, string] => [type, type])]))}
         {ARGUMENTS[form.check] && field("argument", ARGUMENTS[form.check] ?? "", "What the check asks for, such as /healthz or example.com.")}

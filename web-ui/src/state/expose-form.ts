@@ -21,6 +21,7 @@ export interface ExposeForm {
   standby: string;
   hostnames: string;
   addresses: string;
+  allow: string;
   check: string;
   /** The path, zone or service of the check. */
   argument: string;
@@ -35,7 +36,7 @@ export const FORWARDING_MODES: [string, string][] = [["", "the pool’s, or Prox
 /** The label of the check's argument, for the checks that have one. */
 export const ARGUMENTS: Record<string, string | undefined> = { HTTP: "Path", HTTPS: "Path", DNS: "Zone", GRPC: "gRPC service" };
 
-export const emptyForm = (namespace: string): ExposeForm => ({ name: "", namespace, protocol: "", ports: "", endpoints: "", standby: "", hostnames: "", addresses: "", check: "", argument: "", forwarding: "", affinity: "", affinityGroup: "", idleTimeout: "" });
+export const emptyForm = (namespace: string): ExposeForm => ({ name: "", namespace, protocol: "", ports: "", endpoints: "", standby: "", hostnames: "", addresses: "", allow: "", check: "", argument: "", forwarding: "", affinity: "", affinityGroup: "", idleTimeout: "" });
 
 export const list = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean);
 const isPort = (text: string): boolean => /^\d+$/.test(text) && Number(text) >= 1 && Number(text) <= 65_535;
@@ -64,6 +65,7 @@ function valuesOf(form: ExposeForm): Record<string, Value> {
     standby: items(form.standby),
     hostnames: form.protocol === "TLS" ? items(form.hostnames) : null,
     addresses: items(form.addresses),
+    allow: items(form.allow),
     check: form.check ? form.check.toLowerCase() + (argument ? `:${argument}` : "") : null,
     forwarding: form.forwarding || null,
     affinity: form.affinity ? true : null,
@@ -90,6 +92,7 @@ export function formOf({ metadata, spec = {} }: ExposedService): ExposeForm {
     standby: spec.standby?.join(" ") ?? "",
     hostnames: spec.hostnames?.join(" ") ?? "",
     addresses: spec.addresses?.join(" ") ?? "",
+    allow: spec.allow?.join(" ") ?? "",
     check: CHECKS.find((name) => name.toLowerCase() === type) ?? "",
     argument,
     forwarding: spec.forwarding ?? "",

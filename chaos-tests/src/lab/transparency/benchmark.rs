@@ -123,7 +123,7 @@ fn short_sessions(site: &Site) {
             .expect("a service")
     };
     expose(format!(
-        "dns --port 53 --udp --check dns:{ZONE} --to {}",
+        "dns --port 53 --allow any --udp --check dns:{ZONE} --to {}",
         named.address()
     ));
     expose(format!("web --port 80 --to {}", nginx.address()));

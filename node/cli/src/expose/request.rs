@@ -57,6 +57,7 @@ fn spec(args: &ExposeArgs) -> Value {
         "issuer": args.issuer,
         "quic": args.quic,
         "addresses": args.addresses,
+        "allow": args.allow,
         "check": args.check,
         "checkInterval": args.check_interval,
         "checkSecret": args.check_secret,

@@ -59,6 +59,41 @@ pub struct AuthorizationPrincipal {
 }
 
 impl Authorization {
+    /// Stands for every client in a list of allowed ones.
+    pub const ANY: &str = "any";
+
+    /// The ACL that admits only these addresses and CIDRs, or [`Authorization::ANY`].
+    ///
+    /// # Errors
+    /// The entry that is invalid, and the rule.
+    pub fn allowing(clients: &[String]) -> Result<Authorization, String> {
+        let every = ["0.0.0.0/0", "::/0"].map(str::to_owned);
+        let clients = match clients {
+            [only] if only == Authorization::ANY => &every,
+            _ if clients.iter().any(|client| client == Authorization::ANY) => {
+                return Err("\"any\" admits every client, so it must be the only entry".to_owned());
+            }
+            _ => clients,
+        };
+        let cidr = |text: &String| Cidr::try_from(text.clone()).map_err(|error| format!("{error}, or any"));
+        let client_cidrs = clients.iter().map(cidr).collect::<Result<_, _>>()?;
+        Ok(Authorization {
+            default_action: AuthorizationAction::Deny,
+            rules: vec![AuthorizationRule {
+                name: None,
+                action: AuthorizationAction::Allow,
+                principal: AuthorizationPrincipal { client_cidrs },
+            }],
+        })
+    }
+
+    /// The list from which [`Authorization::allowing`] makes this ACL, if there is one.
+    pub fn allowed(&self) -> Option<Vec<String>> {
+        let listed = self.rules.first()?.principal.client_cidrs.iter().map(Cidr::to_string);
+        let lists = [vec![Authorization::ANY.to_owned()], listed.collect()];
+        (lists.into_iter()).find(|list| Authorization::allowing(list).as_ref() == Ok(self))
+    }
+
     /// Compiles the ACL for the data plane.
     pub fn filter(&self) -> SourceFilter {
         let networks = self.rules.iter().flat_map(|rule| {
