@@ -7,6 +7,7 @@ source scripts/go-flags.sh
 lab_packages=(
   # Hosts and networks.
   bird2 ca-certificates curl dbus-daemon ethtool firewalld frr iproute2 libnss3-tools netcat-openbsd nftables openssl systemd tcpdump
+  iptables ufw
   # Servers and their clients.
   bind9 bind9-dnsutils chromium chrony etcd-server fail2ban freeradius freeradius-utils galera-4 mariadb-server mosquitto mosquitto-clients
   ngtcp2-client ngtcp2-server patroni postfix postgresql prometheus python3 python3-etcd python3-grpcio python3-venv redis-server rsync

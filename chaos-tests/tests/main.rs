@@ -37,6 +37,7 @@ mod expose;
 mod fail2ban;
 mod failed_writes;
 mod fair_api;
+mod firewalls;
 mod floating_addresses;
 mod floating_bgp;
 mod floating_failover;

@@ -1,10 +1,10 @@
 //! Promise: following docs/start/install.md gives a three-node cluster that carries PostgreSQL on one address, and survives a
-//! power cut of the address's owner.
+//! power cut of the address's owner. It serves no client that the nodes' firewalls refuse.
 //!
 //! The boxes share this machine's file system and have no systemd, so the test runs the unit's command itself and
 //! leaves the installation of the package to `package.rs`.
 //!
-//! Needs root, which makes network namespaces, and PostgreSQL, and the tools: ip.
+//! Needs root, which makes network namespaces, and PostgreSQL, and the tools: ip, nc, nft.
 
 mod on_call;
 
@@ -14,7 +14,7 @@ use std::path::Path;
 use guideway_chaos_tests::boxes::Boxes;
 use guideway_chaos_tests::postgres::Postgres;
 use guideway_chaos_tests::process::Process;
-use guideway_chaos_tests::{page, unit, visits, wait};
+use guideway_chaos_tests::{page, repository, unit, visits, wait};
 use rustix::process::Signal;
 
 const RUN: &str = "guideway run --config /etc/guideway/guideway.toml";
@@ -23,6 +23,10 @@ const INVITE: &str = "guideway invite --config /etc/guideway/guideway.toml";
 const START: &str = "systemctl enable --now guideway\n";
 /// Nothing else listens in a box.
 const PORT: u16 = 5432;
+const FIREWALL: &str = "nft 'add table inet filter; add chain inet filter input { type filter hook input priority 0; }
+    add rule inet filter input tcp dport 5432 ip saddr != 192.0.2.4 drop'";
+/// Ends when it is served.
+const DENIED_CLIENT: &str = "sh -c 'until timeout 0.1 nc -z 192.0.2.100 5432; do sleep 0.05; done'";
 
 #[test]
 fn the_cluster_takes_at_most_ten_commands() {
@@ -93,11 +97,26 @@ fn follow_install_guide(boxes: &Boxes) -> (Vec<Process>, u8) {
 
 #[test]
 fn install_guide_builds_a_working_cluster() {
-    // The fourth is the machine of the database, and of its clients.
-    let boxes = Boxes::make(4);
+    // The fourth is the machine of the database, and of its clients. The nodes' firewalls admit it, and not the fifth.
+    let boxes = Boxes::make(5);
     let postgres = Postgres::start_inside(boxes.inside(4), Boxes::address(4), PORT);
+    for number in 1..=3 {
+        boxes.run(number, FIREWALL, &[]).expect("a firewall");
+    }
+    let mut denied_client = boxes.start(5, DENIED_CLIENT);
     let (mut running, owner) = follow_install_guide(&boxes);
     assert_eq!(running.len(), 3);
+    let survival = || run_on(&boxes, 1, "guideway expose postgres 2>&1", "");
+    let shows = |text: &str| {
+        wait::until(text, || {
+            survival().and_then(|table| table.contains(text).then_some(()).ok_or(table))
+        })
+    };
+    let floating = SocketAddr::new(Boxes::address(100).into(), PORT);
+    wait::until("the proxy serves the client", || postgres.psql(floating, "select 1"));
+    shows("firewall does not admit every client");
+    run_on(&boxes, 1, &allow_step(), "").expect("an ACL");
+    shows("yes (NAT)");
 
     let kubeconfig = boxes.run(1, "cat /var/lib/guideway/admin.kubeconfig", &[]);
     let kubeconfig = kubeconfig.expect("the guide creates a kubeconfig");
@@ -109,7 +128,6 @@ fn install_guide_builds_a_working_cluster() {
         );
     }
 
-    let floating = SocketAddr::new(Boxes::address(100).into(), PORT);
     let carries = || {
         wait::until("the address carries the database", || {
             postgres.psql(floating, "select 1")
@@ -153,6 +171,15 @@ fn install_guide_builds_a_working_cluster() {
         wait::until("an owner", || owner_in(&boxes.run(owner, STATUS, &[])?)),
         owner
     );
+    assert!(denied_client.exited().is_none(), "another client was served");
+}
+
+/// The page's command for an ACL.
+fn allow_step() -> String {
+    let page = std::fs::read_to_string(repository::root().join("docs/start/install.md")).expect("the guide");
+    let mut lines = page.lines().map(str::trim);
+    let step = lines.find(|line| line.starts_with("guideway expose postgres --allow"));
+    step.expect("the guide has the step").to_owned()
 }
 
 /// The address's owner in a status table that has no failing condition.

@@ -10,12 +10,12 @@ use guideway_chaos_tests::lab::{Layout, Setup};
 use guideway_chaos_tests::scenario::{Case, Scenario};
 
 use crate::{
-    agreement, cables, client_address, floating_failover, floating_placement, forwarding_affinity, forwarding_auto,
-    forwarding_bans, forwarding_cluster_limits, forwarding_combined, forwarding_diagnosis, forwarding_floods,
-    forwarding_handover, forwarding_local_endpoints, forwarding_packets, forwarding_parity, forwarding_policies,
-    forwarding_quic, forwarding_rebalance, forwarding_second_chance, forwarding_sessions, forwarding_survival,
-    gentle_drains, host_problems, in_place_upgrade_floating, lost_connections, lost_udp_servers, packet_trace,
-    real_networks, shared_host, transparency, truth, udp_guides, wrong_edits,
+    agreement, cables, client_address, firewalls, floating_failover, floating_placement, forwarding_affinity,
+    forwarding_auto, forwarding_bans, forwarding_cluster_limits, forwarding_combined, forwarding_diagnosis,
+    forwarding_floods, forwarding_handover, forwarding_local_endpoints, forwarding_packets, forwarding_parity,
+    forwarding_policies, forwarding_quic, forwarding_rebalance, forwarding_second_chance, forwarding_sessions,
+    forwarding_survival, gentle_drains, host_problems, in_place_upgrade_floating, lost_connections, lost_udp_servers,
+    packet_trace, real_networks, shared_host, transparency, truth, udp_guides, wrong_edits,
 };
 
 #[test]
@@ -187,6 +187,26 @@ fn switches_and_shared_hosts() {
         .run(shared_host::host_service_keeps_its_port_and_its_firewall)
         .run(shared_host::vpn_that_starts_later_captures_no_second_chance)
         .run(cables::nat_replies_follow_the_routing_table)
+        .finish();
+}
+
+#[test]
+fn nftables_and_ufw() {
+    Scenario::on(Site::start_auto(Topology::Layer2, &Setup::unit(), &Site::layout()))
+        .run(firewalls::nftables)
+        .run(firewalls::listener_without_a_proxy_refuses_its_clients)
+        .run(firewalls::ufw)
+        .finish();
+}
+
+#[test]
+fn firewalld() {
+    let layout = Layout {
+        profile: Profile::of([Feature::Firewalld]),
+        ..Site::layout()
+    };
+    Scenario::on(Site::start_auto(Topology::Layer2, &Setup::Plain, &layout))
+        .run(firewalls::firewalld)
         .finish();
 }
 

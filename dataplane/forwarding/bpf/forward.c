@@ -4,6 +4,7 @@
  *
  * Lookup order: flow table, local socket, second chance, then drop (forwarded listener) or the host's stack (proxied listener). */
 #include "fast_path.h"
+#include "firewall.h"
 #include "held_fragments.h"
 #include "local_clients.h"
 #include "open.h"
@@ -52,7 +53,7 @@ GLOBAL int forward_unknown(struct __sk_buff *skb)
 		return TC_ACT_SHOT;
 	}
 	struct floating *address = map_lookup(&addresses, &p->tuple.destination);
-	if (!address)
+	if (!address || is_firewall_probe(&p->tuple.source))
 		return TC_ACT_UNSPEC;
 	if (p->tcp_flags > TCP_SYN)
 		follow_sample(skb);
@@ -260,7 +261,7 @@ SECTION("classifier") int transmit(struct __sk_buff *skb)
 SECTION("classifier") int egress(struct __sk_buff *skb)
 {
 	omit_requested_options(skb);
-	return TC_ACT_UNSPEC;
+	return answers_firewall_probe(skb) ? TC_ACT_SHOT : TC_ACT_UNSPEC;
 }
 
 /* Sends a packet that user space has built. Its last bytes are the next hop. */
@@ -290,7 +291,7 @@ SECTION("classifier") int probe(struct __sk_buff *skb)
 	return receive(skb, MARK_PROBE);
 }
 
-/* Receives a SYN that user space repeats for a client that was answered with a cookie, or that was held. */
+/* Receives a SYN that user space repeats for a client that was answered with a cookie, or that was held; or a probe of the firewall. */
 SECTION("classifier") int retransmit(struct __sk_buff *skb)
 {
 	return receive(skb, MARK_RETRANSMITTED);

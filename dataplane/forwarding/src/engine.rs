@@ -68,6 +68,7 @@ use self::second_chance::Announcers;
 pub(crate) use self::services::{AutoKey, Services};
 use self::tickles::Tickles;
 use crate::connections::SharedList;
+use crate::host::probe_route;
 use crate::kernel::{Attachments, Kernel, LoadError, Slots};
 use crate::lifetime::SECOND;
 use crate::metrics::Metrics;
@@ -325,6 +326,12 @@ impl Engine {
         running.endpoint_probes.expect_changes();
         if !self.is_standing_by {
             (running.endpoint_probes).probe_from_sources(&mut running.program, &self.inputs);
+            (running.firewall).probe(&mut running.program, &running.attachments, &self.inputs);
+            // An open firewall answers at once, and a listener without a proxy refuses its clients until then.
+            if running.firewall.take_news() {
+                self.update_auto();
+                self.reconcile(false);
+            }
         }
     }
 
@@ -406,6 +413,7 @@ impl Engine {
             running.flows.follow_idle_closes(&mut running.program);
             running.flows.orphans.probe(&mut running.program, &self.inputs);
             running.probes.probe(&mut running.program, &self.inputs);
+            (running.firewall).probe(&mut running.program, &running.attachments, &self.inputs);
             running
                 .endpoint_probes
                 .probe_from_sources(&mut running.program, &self.inputs);
@@ -469,6 +477,8 @@ impl Engine {
         self.proxy_sources.store(None);
         if let Some(mut running) = self.running.take().filter(|_| !self.is_standing_by) {
             running.attachments.detach();
+            let Routes { netlink, host, .. } = &running.program.routes;
+            probe_route::remove(netlink, host.interfaces.keys().copied());
             running.program.local_delivery.remove(&running.program.routes.netlink);
             running
                 .return_paths

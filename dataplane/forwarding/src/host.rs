@@ -2,6 +2,7 @@
 
 mod delivery;
 mod offload;
+pub(crate) mod probe_route;
 mod transparent;
 
 use std::cmp::Reverse;

@@ -44,6 +44,8 @@ pub struct Cluster {
     pub unrouted: BTreeSet<IpAddr>,
     /// Whether a peer that is not live has no share of the cluster's limits: a witness confirms that this node is in the majority.
     pub is_liveness_confirmed: bool,
+    /// Whether mode Auto forwards without asking the node's firewall, as it does until the cluster is finalized at level 11.
+    pub ignores_firewall: bool,
 }
 
 /// Another member.

@@ -1,26 +1,19 @@
-//! The datagram with which a peer checks that a UDP listener's firewall is open. It opens no flow.
-//!
-//! It carries a hash of the cluster's seed, so that the listener answers no client that an ACL would refuse.
+//! Sends and answers the probes of UDP listeners.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-use guideway_maglev::Seed;
 use guideway_plan::Plan;
+use guideway_plan::port_probe::{PREFIX, datagram as request};
 use rustix::net::{SendFlags, sendto};
 
 use super::{Arrival, Flows};
 use crate::io::port_probe::PortState;
 use crate::io::uring::reactor::Reactor;
 
-const PREFIX: &[u8] = b"guideway port probe ";
 pub(super) const REQUEST_BYTES: usize = PREFIX.len() + size_of::<u64>();
 /// The BPF program recognises it by its length.
 const REPLY: &[u8] = b"open";
-
-fn request(seed: Seed) -> Vec<u8> {
-    [PREFIX, &guideway_maglev::hash(seed, PREFIX).to_be_bytes()].concat()
-}
 
 /// A probe of a UDP listener that is under way.
 #[derive(Debug)]
@@ -39,11 +32,6 @@ impl DatagramProbe {
         socket.set_nonblocking(true)?;
         socket.send_to(&request(plan.seed), listener)?;
         Ok(DatagramProbe(socket))
-    }
-
-    /// The probe's payload.
-    pub fn payload(plan: &Plan) -> Vec<u8> {
-        request(plan.seed)
     }
 
     /// Ends the probe.

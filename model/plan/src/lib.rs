@@ -15,6 +15,7 @@ pub mod member;
 pub mod node;
 pub mod pin;
 pub mod plan;
+pub mod port_probe;
 pub mod session;
 pub mod trace;
 pub mod traffic;

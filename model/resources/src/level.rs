@@ -111,3 +111,7 @@ pub const BANS_OF_SERVICES: u32 = 11;
 /// From this level on, a Backend whose endpoints are all down refuses clients, probes are gentler and more patient, and the database
 /// checks log in. A new endpoint's first result is recorded.
 pub const SAFE_CHECKS: u32 = 11;
+
+/// From this level on, mode Auto forwards a route without an ACL only through an open firewall, and the DNS names of an editor lead to no
+/// loopback address.
+pub const CLOSED_BY_DEFAULT: u32 = 11;

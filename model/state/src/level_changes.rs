@@ -6,11 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use guideway_resources::level;
 use guideway_resources::object::ObjectKey;
 use guideway_resources::probe::{DatabaseRole, Exclusion, Probe};
 use serde::{Deserialize, Serialize};
 
-use crate::serving::{Sources, settings_of, subject_owners};
+use crate::serving::{Sources, auto_routes_without_acl, settings_of, subject_owners};
 use crate::state::State;
 
 /// A change to one listener or route.
@@ -34,7 +35,26 @@ impl fmt::Display for LevelChange {
 /// The changes that raising the cluster to `level` would make.
 pub fn level_changes(state: &State, level: u32) -> Vec<LevelChange> {
     let after = state.with_level(level.max(state.level()));
-    [inherited_settings(state, &after), health_defaults(state, &after)].concat()
+    [
+        inherited_settings(state, &after),
+        health_defaults(state, &after),
+        firewalled_routes(state, &after),
+    ]
+    .concat()
+}
+
+/// The routes that mode Auto forwards only through an open firewall. The state does not know the nodes' firewalls.
+fn firewalled_routes(before: &State, after: &State) -> Vec<LevelChange> {
+    if !(before.level() + 1..=after.level()).contains(&level::CLOSED_BY_DEFAULT) {
+        return Vec::new();
+    }
+    let routes = auto_routes_without_acl(after, &crate::plan::compile(after, None));
+    let change = |route: ObjectKey| LevelChange {
+        object: route.to_string(),
+        change: "unless the nodes' firewalls admit any client to its port, it is proxied and they apply".to_owned(),
+        remedy: "give its listener an ACL, as with `guideway expose NAME --allow any`".to_owned(),
+    };
+    routes.into_iter().map(change).collect()
 }
 
 /// The health checks whose defaults change.

@@ -16,6 +16,7 @@ mod route;
 pub use guideway_status::healthy::ENDPOINTS_DOWN;
 
 pub use self::affected::{created_between, routes_using};
+pub(crate) use self::firewall::auto_routes_without_acl;
 pub use self::firewall::{is_forwarded_from_start, may_be_forwarded, unfiltered_routes};
 pub use self::frontends::removed_frontends;
 pub(crate) use self::in_force::subject_owners;

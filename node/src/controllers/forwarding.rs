@@ -95,6 +95,7 @@ pub(crate) fn cluster(state: &State, node: NodeId, view: &View, resolved: &BTree
         held: owned.map(|(address, _)| address).chain(routed).copied().collect(),
         unrouted: unrouted.map(|(address, _)| *address).collect(),
         is_liveness_confirmed: false,
+        ignores_firewall: state.level() < guideway_resources::level::CLOSED_BY_DEFAULT,
     }
 }
 

@@ -101,7 +101,9 @@ async fn probe(data_path: &DataPath, ports: &[Port], plan: Option<&Plan>) -> Vec
     let shared = Vec::from_iter(shared.map(|port| (port.peer, port.address, port.protocol)));
     let has_shared = !shared.is_empty();
     if has_shared {
-        let datagram = plan.map(DatagramProbe::payload).unwrap_or_default();
+        let datagram = plan
+            .map(|plan| guideway_plan::port_probe::datagram(plan.seed))
+            .unwrap_or_default();
         (data_path.block_on_forwarder(move |forwarder| forwarder.probe_listeners(&shared, &datagram))).await;
     }
     let sockets = Vec::from_iter(ports.iter().map(|port| match port.protocol {

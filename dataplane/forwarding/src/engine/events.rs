@@ -49,7 +49,10 @@ impl Engine {
 
     /// Applies the decisions that follow from new results, and lets the connections go on that have waited for them.
     pub(super) fn follow_probes(&mut self) {
-        let has_news = (self.running.as_mut()).is_some_and(|running| running.endpoint_probes.take_news());
+        let has_news = (self.running.as_mut()).is_some_and(|running| {
+            running.firewall.receive(&mut running.program);
+            running.endpoint_probes.take_news() | running.firewall.take_news()
+        });
         if has_news || self.inputs.auto.undecided.values().any(|wait| wait.is_over(now())) {
             self.update_auto();
             self.reconcile(false);

@@ -8,7 +8,7 @@ use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::plan::Pool;
 use guideway_plan::resource::ForwardingMode;
 
-use super::auto::{Basis, Mode, blocked};
+use super::auto::{Basis, Mode, Permission, blocked};
 use super::endpoint_probes::{Evidence, MISSES, UNANSWERED_INTERVAL};
 use super::listeners::{endpoints, path_problem};
 use super::services::Service;
@@ -77,10 +77,18 @@ impl Engine {
             for (service, pool) in self.inputs.in_kernel() {
                 let refusal = self.inputs.refusal(service, pool).filter(|_| !service.is_auto);
                 let of_source = running.endpoint_probes.source_finding(&self.inputs, service, pool);
+                let of_firewall = match running.firewall.permission(&self.inputs, service) {
+                    Permission::Denied(reason) if !service.is_auto => {
+                        let detail = format!("the listener has no proxy, and refuses all clients: {reason}");
+                        Some(finding(Cause::ForwardingNotSupported, None, Some(detail)))
+                    }
+                    Permission::Granted | Permission::Pending | Permission::Denied(_) => None,
+                };
                 running
                     .findings(service, pool)
                     .into_iter()
                     .chain(of_source)
+                    .chain(of_firewall)
                     .chain(
                         refusal.map(|(endpoint, detail)| {
                             finding(Cause::EndpointNotForwardable, Some(endpoint), Some(detail))

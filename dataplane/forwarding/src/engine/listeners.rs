@@ -88,7 +88,7 @@ impl Listeners {
             let listener = abi::Listener {
                 id: self.listener_id(program, &service.names.listener),
                 table: self.program_table(program, service, pool, reach)?,
-                acl: self.program_acl(program, service)?,
+                acl: self.program_acl(program, inputs, service)?,
                 reserved_ports: reserved_ports.get(&service.names.socket).copied().unwrap_or_default(),
                 reserve_interval_ns: reserve_intervals.get(&service.names.socket).copied().unwrap_or(0),
                 ..encode_listener(inputs, service, pool)
@@ -158,8 +158,10 @@ impl Listeners {
         Ok(index)
     }
 
-    fn program_acl(&mut self, program: &mut Program, service: &Service) -> Result<u32, MapError> {
-        let Some(filter) = &service.settings.guard.sources else {
+    fn program_acl(&mut self, program: &mut Program, inputs: &Inputs, service: &Service) -> Result<u32, MapError> {
+        // Passing the packets on instead would take them to the host's own service on that port.
+        let nobody = (inputs.is_firewalled(service)).then(|| Arc::new(SourceFilter::new(false, std::iter::empty())));
+        let Some(filter) = service.settings.guard.sources.as_ref().or(nobody.as_ref()) else {
             return Ok(0);
         };
         let index = match self.acls.get(&service.names.socket) {

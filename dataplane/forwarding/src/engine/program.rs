@@ -146,11 +146,16 @@ impl Program {
         ];
         let (tuple, options) = (&event.tuple, Vec::from_iter(options.into_iter().flatten()));
         let syn = packets::syn_with(tuple.source(), tuple.destination(), event.sequence, &options);
+        self.receive(&syn, event.ifindex);
+    }
+
+    /// Delivers a frame to the ingress of an interface.
+    pub(super) fn receive(&mut self, frame: &[u8], interface: u32) {
         if let Err(error) = self
             .kernel
-            .run("retransmit", &[&syn[..], &event.ifindex.to_ne_bytes()].concat())
+            .run("retransmit", &[frame, &interface.to_ne_bytes()].concat())
         {
-            tracing::debug!(%error, "failed to repeat a SYN");
+            tracing::debug!(%error, "failed to deliver a packet to the node's own interface");
         }
     }
 

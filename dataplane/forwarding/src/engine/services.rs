@@ -36,6 +36,7 @@ pub(crate) struct Names {
 }
 
 /// A listener on one address, with one route. Proxied ones are included, since flows outlive a change of mode.
+#[expect(clippy::struct_excessive_bools, reason = "independent properties of a route")]
 pub(crate) struct Service {
     pub(crate) names: Arc<Names>,
     pub(crate) address: IpAddr,
@@ -46,6 +47,8 @@ pub(crate) struct Service {
     pub(crate) mode: ForwardingMode,
     /// Whether it asks for Auto, and its settings allow NAT.
     pub(super) is_auto: bool,
+    /// Whether it asks for Auto and has no ACL, so that forwarding needs a firewall that admits any client.
+    pub(super) follows_firewall: bool,
     /// Whether the proxy accepts its connections, and hands them over.
     pub(super) starts_in_proxy: bool,
     /// Whether NAT keeps the client as the source, and so needs no source address.
@@ -151,6 +154,8 @@ impl Service {
             listener: Arc::new(attachment.name.clone()),
             route: attachment.route.map(route_name).unwrap_or_default().into(),
         };
+        let starts_in_proxy = (attachment.route).is_some_and(|route| support::starts_in_proxy(listener, front, route));
+        let asks_for_auto = (attachment.route).is_some_and(|route| support::mode(route) == ForwardingMode::Auto);
         Some(Service {
             names: Arc::new(names),
             address,
@@ -164,7 +169,8 @@ impl Service {
                 mode
             },
             is_auto: mode == ForwardingMode::Auto,
-            starts_in_proxy: (attachment.route).is_some_and(|route| support::starts_in_proxy(listener, front, route)),
+            follows_firewall: asks_for_auto && !starts_in_proxy && attachment.settings.guard.sources.is_none(),
+            starts_in_proxy,
             preserves_client_address: attachment.route.is_some_and(support::preserves_client_address),
         })
     }
@@ -215,6 +221,10 @@ impl Services {
     /// The filter for successive calls of [`Services::of`].
     pub(crate) fn filter() -> PlanFilter {
         PlanFilter::new(is_indexed)
+    }
+
+    pub(super) fn probe_datagram(&self) -> Vec<u8> {
+        guideway_plan::port_probe::datagram(self.plan.seed)
     }
 
     /// The prepared generation, or the active one while none is prepared.

@@ -68,7 +68,9 @@ impl LocalDelivery {
             .into_iter()
             .filter(|used| self.addresses.iter().any(|address| family(*address) == *used));
         let (mut added, mut error) = (0, None);
-        for result in routes.chain(used.map(|family| restore_rule(netlink, family))) {
+        for result in
+            routes.chain(used.map(|family| restore_rule(netlink, family, is_own, |priority| rule(family, priority))))
+        {
             match result {
                 Ok(was_missing) => added += u64::from(was_missing),
                 Err(failure) => {
@@ -106,11 +108,16 @@ impl LocalDelivery {
     }
 }
 
-/// Puts the rule ahead of the others, and removes it from where it was. Returns whether it was missing there.
-fn restore_rule(netlink: &Netlink, family: AddressFamily) -> io::Result<bool> {
+/// Puts a rule ahead of the others, and removes it from where it was. Returns whether it was missing there.
+pub(super) fn restore_rule(
+    netlink: &Netlink,
+    family: AddressFamily,
+    is_own: fn(&RuleMessage) -> bool,
+    with_priority: impl FnOnce(u32) -> RuleMessage,
+) -> io::Result<bool> {
     let all = rules(netlink, family)?;
     let wanted = leading_priority(&all);
-    let was_missing = add(netlink, RouteNetlinkMessage::NewRule(rule(family, wanted)))?;
+    let was_missing = add(netlink, RouteNetlinkMessage::NewRule(with_priority(wanted)))?;
     for stale in all.into_iter().filter(|rule| is_own(rule) && priority(rule) != wanted) {
         delete(netlink, RouteNetlinkMessage::DelRule(stale));
     }
@@ -121,7 +128,7 @@ fn restore_rule(netlink: &Netlink, family: AddressFamily) -> io::Result<bool> {
 pub(super) fn leading_priority(rules: &[RuleMessage]) -> u32 {
     let others = rules
         .iter()
-        .filter(|rule| !is_own(rule) && !super::transparent::is_own(rule));
+        .filter(|rule| !is_own(rule) && !super::transparent::is_own(rule) && !super::probe_route::is_own(rule));
     let ahead = others.filter_map(|other| priority(other).checked_sub(1)).min();
     ahead.unwrap_or(RULE_PRIORITY).clamp(LOWEST_PRIORITY, RULE_PRIORITY)
 }

@@ -17,15 +17,31 @@ use crate::state::State;
 
 /// The routes that bypass the nodes' firewalls on a listener without an ACL.
 pub fn unfiltered_routes(state: &State, plan: &Plan) -> BTreeSet<RouteName> {
-    let open = plan.listeners.iter().filter(|listener| match &listener.service {
-        ListenerService::Opaque(opaque) => opaque.settings.guard.sources.is_none(),
-        ListenerService::Tls(_) => false,
-    });
-    let routes = open.filter_map(|listener| forwardable_route(listener));
+    let routes = without_acl(plan).filter_map(forwardable_route);
     routes
         .filter(|key| has_survival(state, key, ConditionStatus::True))
         .map(|key| route_name(&key))
         .collect()
+}
+
+/// The routes in mode Auto that are forwarded, or may begin to be, on a listener without an ACL.
+pub(crate) fn auto_routes_without_acl(state: &State, plan: &Plan) -> BTreeSet<ObjectKey> {
+    let is_auto = |entry: &Entry| matches!(entry, Entry::Endpoint { upstream, .. } if upstream.settings.forwarding == ForwardingMode::Auto);
+    let listeners = without_acl(plan).filter(|listener| match &listener.service {
+        ListenerService::Opaque(opaque) => opaque.route.iter().any(|route| route.pool.entries.iter().any(is_auto)),
+        ListenerService::Tls(_) => false,
+    });
+    (listeners.filter(|listener| is_forwarded_from_start(state, listener)))
+        .filter_map(forwardable_route)
+        .collect()
+}
+
+fn without_acl(plan: &Plan) -> impl Iterator<Item = &Listener> {
+    let listeners = plan.listeners.iter().map(|listener| &**listener);
+    listeners.filter(|listener| match &listener.service {
+        ListenerService::Opaque(opaque) => opaque.settings.guard.sources.is_none(),
+        ListenerService::Tls(_) => false,
+    })
 }
 
 /// Whether the kernel forwards a listener's sessions from their first packet on, or may begin to at any moment.
