@@ -69,6 +69,8 @@ pub struct Options<'a> {
     pub pool: Option<&'a str>,
     /// A keepalived configuration to import together with the file.
     pub keepalived: Option<File<'a>>,
+    /// The ACL of keepalived's virtual servers, in place of the firewall that IPVS was behind.
+    pub acl: Option<Value>,
 }
 
 /// The result of a translation.
@@ -113,7 +115,10 @@ pub struct SyntaxError {
 /// A file has a syntax error, an unset variable, a conditional block or an unreadable include.
 pub fn import(format: Format, file: File<'_>, options: &Options<'_>, host: &dyn Host) -> Result<Import, SyntaxError> {
     let report = Report::new(host);
-    let mut config = Config::default();
+    let mut config = Config {
+        virtual_server_acl: options.acl.clone(),
+        ..Config::default()
+    };
     let files = std::iter::once((format, file)).chain(options.keepalived.map(|file| (Format::Keepalived, file)));
     for (format, file) in files {
         let translate = match format {

@@ -24,6 +24,8 @@ pub(crate) struct Config {
     pub(crate) pools: Vec<Pool>,
     /// The addresses that VRRP moves, and their lines.
     pub(crate) floating: BTreeMap<IpAddr, usize>,
+    /// `spec.authorization` for keepalived's virtual servers.
+    pub(crate) virtual_server_acl: Option<Value>,
 }
 
 pub(crate) struct Pool {

@@ -1,7 +1,7 @@
 //! `import keepalived`, `nginx` and `metallb`, with the files of the fuzz corpus.
 
 use guideway_import::{File, Format, Import, Options};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{Files, spec};
 
@@ -10,7 +10,16 @@ const NGINX: &str = include_str!("../../../chaos-tests/fuzz/corpus/nginx_config/
 const METALLB: &str = include_str!("../../../chaos-tests/fuzz/corpus/metallb_config/pools");
 
 fn import(format: Format, bytes: &[u8]) -> Import {
-    guideway_import::import(format, File { name: "a", bytes }, &Options::default(), &Files).expect("valid syntax")
+    let acl = (format == Format::Keepalived).then(|| json!({"defaultAction": "Allow"}));
+    import_with(format, bytes, acl)
+}
+
+fn import_with(format: Format, bytes: &[u8], acl: Option<Value>) -> Import {
+    let options = Options {
+        acl,
+        ..Options::default()
+    };
+    guideway_import::import(format, File { name: "a", bytes }, &options, &Files).expect("valid syntax")
 }
 
 #[test]
@@ -244,7 +253,7 @@ fn virtual_server_defaults_to_udp_wlc_and_nat() {
         [&policy["targetRefs"][0]["kind"], &policy["loadBalancer"]["type"]],
         ["UDPRoute", "LeastConnections"]
     );
-    assert_eq!(policy["forwarding"]["mode"], "NAT");
+    assert_eq!(policy["forwarding"]["mode"], "Auto");
 }
 
 #[test]
@@ -255,7 +264,7 @@ fn nat_preserves_the_client_through_the_inner_address() {
         let import = import(Format::Keepalived, text.as_bytes());
         assert_eq!(
             spec(&import, "BackendTrafficPolicy", "vs-192-0-2-10-443")["forwarding"],
-            json!({"mode": "NAT", "preserveClientAddress": true})
+            json!({"mode": "Auto", "preserveClientAddress": true})
         );
         assert_eq!(spec(&import, "IPAddressPool", "inner")["purpose"], purpose, "{server}");
         assert!(spec(&import, "IPAddressPool", "vi-1")["purpose"].is_null());
@@ -335,5 +344,34 @@ fn hostname_selectors_become_preferred_nodes() {
     assert_eq!(
         spec(&import, "IPAddressPool", "lan")["placement"],
         json!({"preferredNodes": ["a", "b"]})
+    );
+}
+
+#[test]
+fn virtual_servers_stay_behind_the_firewall_or_get_an_acl() {
+    let server = |method: &str| {
+        format!(
+            "virtual_server 192.0.2.10 80 {{\nprotocol TCP\nlb_kind {method}\nreal_server 192.0.2.1 80 {{\n}}\n}}\n"
+        )
+    };
+    let mode = |import: &Import| spec(import, "BackendTrafficPolicy", "vs-192-0-2-10-80")["forwarding"]["mode"].take();
+    assert_eq!(
+        mode(&import_with(Format::Keepalived, server("NAT").as_bytes(), None)),
+        "Auto"
+    );
+
+    let direct = server("DR");
+    let refused = import_with(Format::Keepalived, direct.as_bytes(), None);
+    assert_eq!((refused.left_out.len(), refused.objects.len()), (1, 0));
+    assert!(refused.diagnostics.iter().any(|line| line.message.contains("--allow")));
+
+    let acl = json!({"rules": [{"action": "Allow", "principal": {"clientCIDRs": ["10.0.0.0/8"]}}]});
+    let allowed = import_with(Format::Keepalived, direct.as_bytes(), Some(acl.clone()));
+    assert_eq!(mode(&allowed), "DirectReturn");
+    assert!(
+        allowed
+            .objects
+            .iter()
+            .any(|object| object["spec"]["authorization"] == acl)
     );
 }

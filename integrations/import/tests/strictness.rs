@@ -169,7 +169,7 @@ fn max_conns_counts_every_worker() {
 
 #[test]
 fn sessions_leave_a_sorry_server() {
-    let text = "virtual_server 10.0.0.100 80 {\nlb_kind DR\nprotocol TCP\nsorry_server 10.0.0.9 80\n\
+    let text = "virtual_server 10.0.0.100 80 {\nprotocol TCP\nsorry_server 10.0.0.9 80\n\
                 real_server 10.0.0.1 80 {\nTCP_CHECK {\n}\n}\n}\n";
     let has_failback = |text: &str| {
         let import = import_as(Format::Keepalived, text).expect("an import");

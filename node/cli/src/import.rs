@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use guideway_import::{Diagnostic, File, Format, Host, Options, SyntaxError};
+use guideway_resources::resource::Authorization;
 use guideway_system::text::terminal;
 
 use super::exit::Failure;
@@ -26,6 +27,8 @@ pub(super) enum Task {
         /// HAProxy configuration to import with it; its wildcard binds listen on the virtual addresses
         #[arg(long, value_name = "FILE")]
         haproxy: Option<PathBuf>,
+        #[command(flatten)]
+        clients: Clients,
         #[command(flatten)]
         mode: Mode,
     },
@@ -57,7 +60,17 @@ pub(super) struct Proxy {
     #[arg(long)]
     allow_loopback: bool,
     #[command(flatten)]
+    clients: Clients,
+    #[command(flatten)]
     mode: Mode,
+}
+
+#[derive(Debug, Default, Args)]
+pub(super) struct Clients {
+    /// Address or CIDR of the clients of keepalived's virtual servers, or any; repeatable. Required for those with lb_kind DR, whose
+    /// packets bypass the nodes' firewalls
+    #[arg(long, value_name = "CIDR", value_delimiter = ',')]
+    allow: Vec<String>,
 }
 
 #[derive(Debug, Args)]
@@ -68,7 +81,7 @@ pub(super) struct Mode {
 }
 
 const AUTO_HINT: &str = "note: proxied connections end with their node; with --forwarding Auto they survive it where they can, but servers \
-                         then see the floating address as the source, and packets bypass the nodes' firewalls";
+                         then see the floating address as the source";
 
 /// Why the manifests are missing or incomplete.
 #[derive(Debug, thiserror::Error)]
@@ -81,6 +94,8 @@ pub(super) enum ImportError {
     OtherFormat { file: String, format: Format },
     #[error("{file} has no {expected}")]
     NoService { file: String, expected: &'static str },
+    #[error("--allow: {0}")]
+    Allow(String),
     #[error("left out because of the errors above: {}", .0.join(", "))]
     LeftOut(Vec<String>),
     #[error(transparent)]
@@ -95,33 +110,51 @@ pub(super) fn pointer(format: Format, file: &str) -> String {
     )
 }
 
-fn alone(file: PathBuf, keepalived: Option<PathBuf>, mode: Mode) -> Proxy {
+fn alone(file: PathBuf, keepalived: Option<PathBuf>, clients: Clients, mode: Mode) -> Proxy {
     Proxy {
         file,
         addresses: Vec::new(),
         pool: None,
         allow_loopback: false,
         keepalived,
+        clients,
         mode,
     }
 }
 
-pub(super) fn execute(task: Task) -> Result<(), Failure> {
-    let (format, arguments) = match task {
+impl Clients {
+    fn acl(&self, has_keepalived: bool) -> Result<Option<serde_json::Value>, ImportError> {
+        let acl = match self.allow.as_slice() {
+            [] => return Ok(None),
+            _ if !has_keepalived => Err("is only for keepalived's virtual servers; add --keepalived".to_owned()),
+            clients => Authorization::allowing(clients),
+        };
+        Ok(Some(serde_json::json!(acl.map_err(ImportError::Allow)?)))
+    }
+}
+
+fn format_and_arguments(task: Task) -> (Format, Proxy) {
+    match task {
         Task::Haproxy(arguments) => (Format::Haproxy, arguments),
         Task::Nginx(arguments) => (Format::Nginx, arguments),
         Task::Keepalived {
             file,
             haproxy: Some(haproxy),
+            clients,
             mode,
-        } => (Format::Haproxy, alone(haproxy, Some(file), mode)),
+        } => (Format::Haproxy, alone(haproxy, Some(file), clients, mode)),
         Task::Keepalived {
             file,
             haproxy: None,
+            clients,
             mode,
-        } => (Format::Keepalived, alone(file, None, mode)),
-        Task::Metallb { file, mode } => (Format::Metallb, alone(file, None, mode)),
-    };
+        } => (Format::Keepalived, alone(file, None, clients, mode)),
+        Task::Metallb { file, mode } => (Format::Metallb, alone(file, None, Clients::default(), mode)),
+    }
+}
+
+pub(super) fn execute(task: Task) -> Result<(), Failure> {
+    let (format, arguments) = format_and_arguments(task);
     let (name, bytes) = load(&arguments.file, format)?;
     let keepalived = arguments
         .keepalived
@@ -129,6 +162,7 @@ pub(super) fn execute(task: Task) -> Result<(), Failure> {
         .map(|path| load(path, Format::Keepalived))
         .transpose()?;
     let options = Options {
+        acl: (arguments.clients).acl(format == Format::Keepalived || keepalived.is_some())?,
         addresses: arguments.addresses,
         pool: arguments.pool.as_deref(),
         keepalived: keepalived.as_ref().map(|(name, bytes)| File { name, bytes }),

@@ -61,7 +61,10 @@ fn imported_virtual_servers_agree_with_ipvs() {
     assert!(table.contains("Masq") && table.contains("Route"), "{table}");
     director.cut_power();
 
-    lab.must(1, &format!("guideway import keepalived {0} >{0}.yaml", file.display()));
+    lab.must(
+        1,
+        &format!("guideway import keepalived {0} --allow any >{0}.yaml", file.display()),
+    );
     lab.guideway(1, &format!("apply -f {}.yaml", file.display()))
         .expect("valid manifests");
     assert_behaviour(&lab, "Guideway");

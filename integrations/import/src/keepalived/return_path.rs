@@ -70,7 +70,7 @@ pub(super) fn apply(report: &Report<'_>, root: &Node, config: &mut Config) {
 fn nat_servers(service: &Service) -> impl Iterator<Item = IpAddr> {
     let backends = service.backends.values();
     let endpoints = backends
-        .filter(|backend| backend.policy["forwarding"]["mode"] == "NAT")
+        .filter(|backend| backend.policy["forwarding"]["preserveClientAddress"] == true)
         .flat_map(|backend| &backend.endpoints);
     endpoints.filter_map(|endpoint| endpoint.host.parse().ok())
 }

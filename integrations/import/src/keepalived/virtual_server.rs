@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{check, syntax};
 use crate::Format;
@@ -23,7 +23,12 @@ const REAL_DROPPED: &str = "smtp_alert snmp_name warmup";
 /// A longer address range leaves its service out.
 const MAX_RANGE: u32 = 32;
 
-pub(super) fn translate(report: &Report<'_>, root: &Node, server: &Node) -> Result<Service, Problem> {
+pub(super) fn translate(
+    report: &Report<'_>,
+    root: &Node,
+    server: &Node,
+    acl: Option<&Value>,
+) -> Result<Service, Problem> {
     syntax::check_keywords(report, server, TRANSLATED, DROPPED)?;
     let blocks = server.all("real_server").into_iter().chain([server]);
     for script in blocks.flat_map(|block| block.all("notify_down notify_up quorum_down quorum_up")) {
@@ -41,22 +46,7 @@ pub(super) fn translate(report: &Report<'_>, root: &Node, server: &Node) -> Resu
             ));
         }
     }
-    let is_udp = match server
-        .last("protocol")
-        .map(|protocol| (protocol.line, protocol.value().to_ascii_uppercase()))
-    {
-        Some((line, name)) if name != "TCP" && name != "UDP" => {
-            return Err(Problem::new(line, format!("the protocol {name} is not supported")));
-        }
-        Some((_, name)) => name == "UDP",
-        None => {
-            report.warn(
-                server.line,
-                "without `protocol`, keepalived serves UDP, and so does the import",
-            );
-            true
-        }
-    };
+    let is_udp = is_udp(report, server)?;
     let sockets = sockets(root, server)?;
     let name = match server.args()[..] {
         ["group", name] => name.to_owned(),
@@ -79,10 +69,12 @@ pub(super) fn translate(report: &Report<'_>, root: &Node, server: &Node) -> Resu
     scheduler(report, server, &mut backend)?;
     persistence(server, &mut backend)?;
     idle_timeout(root, is_udp, &mut backend)?;
+    let policy = client_policy(server, is_direct, acl)?;
     let listeners = sockets.iter().map(|(address, port)| Listener {
         address: Some(*address),
         port: *port,
         protocol: if is_udp { Protocol::Udp } else { Protocol::Tcp },
+        policy: policy.clone(),
         routes: BTreeMap::from([(String::new(), name.clone())]),
         ..Listener::default()
     });
@@ -94,6 +86,35 @@ pub(super) fn translate(report: &Report<'_>, root: &Node, server: &Node) -> Resu
         backends: BTreeMap::from([(name.clone(), backend)]),
         name,
     })
+}
+
+fn is_udp(report: &Report<'_>, server: &Node) -> Result<bool, Problem> {
+    let Some(protocol) = server.last("protocol") else {
+        report.warn(
+            server.line,
+            "without `protocol`, keepalived serves UDP, and so does the import",
+        );
+        return Ok(true);
+    };
+    match protocol.value().to_ascii_uppercase().as_str() {
+        "TCP" => Ok(false),
+        "UDP" => Ok(true),
+        name => Err(Problem::new(
+            protocol.line,
+            format!("the protocol {name} is not supported"),
+        )),
+    }
+}
+
+fn client_policy(server: &Node, is_direct: bool, acl: Option<&Value>) -> Result<Value, Problem> {
+    match acl {
+        Some(acl) => Ok(json!({ "authorization": acl })),
+        None if is_direct => Err(Problem::new(
+            server.line,
+            "the host's firewall applies to IPVS, but not to DirectReturn; name the clients with --allow CIDR, or use --allow any",
+        )),
+        None => Ok(Value::Null),
+    }
 }
 
 /// The addresses and ports of the server, or of its group.
@@ -153,14 +174,15 @@ fn forwarding(report: &Report<'_>, server: &Node, backend: &mut Backend) -> Resu
         .last("lb_kind lvs_method")
         .map_or((server.line, "NAT"), |kind| (kind.line, kind.value()));
     let mode = match method {
-        "NAT" => "NAT",
+        // Unlike the mode NAT, Auto keeps to the host's firewall, as IPVS does.
+        "NAT" => "Auto",
         "DR" => "DirectReturn",
         "nat" | "dr" | "tun" => {
             let message = format!(
                 "keepalived knows only upper-case methods and uses NAT in place of {method}, and so does the import"
             );
             report.warn(line, message);
-            "NAT"
+            "Auto"
         }
         other => {
             return Err(Problem::new(
@@ -170,7 +192,7 @@ fn forwarding(report: &Report<'_>, server: &Node, backend: &mut Backend) -> Resu
         }
     };
     backend.policy["forwarding"]["mode"] = json!(mode);
-    if mode == "NAT" {
+    if mode == "Auto" {
         backend.policy["forwarding"]["preserveClientAddress"] = json!(true);
     }
     Ok(method == "DR")

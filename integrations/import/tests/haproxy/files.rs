@@ -43,7 +43,7 @@ fn defaults_apply_and_the_rest_is_reported_by_line() {
         spec(&import, "Backend", "main-db"),
         json!({
             "endpoints": [{"ip": "10.0.0.1", "port": 5432, "weight": 3}],
-            "healthCheck": {"active": {"type": "TCP", "interval": "500ms", "retryInterval": "500ms", "initialState": "Down", "unhealthyThreshold": 2}, "panicThreshold": 0},
+            "healthCheck": {"active": {"type": "TCP", "interval": "500ms", "retryInterval": "500ms", "timeout": "500ms", "initialState": "Down", "unhealthyThreshold": 2}, "panicThreshold": 0},
         })
     );
     assert_eq!(lines(&import), [2, 14], "{:#?}", import.diagnostics);
