@@ -26,6 +26,7 @@ mod health;
 mod history;
 mod limits;
 mod lists;
+mod loopback;
 mod manifests;
 mod nodes;
 mod openapi;

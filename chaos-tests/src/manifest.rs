@@ -223,3 +223,11 @@ pub fn check_secret(name: &str, values: &Value) -> Value {
         "type": "guideway.dev/health-check", "stringData": values,
     })
 }
+
+/// An ExposurePolicy that lets a namespace's editors name any endpoint, as those on loopback need.
+pub fn any_endpoint_policy(namespace: &str) -> Value {
+    json!({
+        "apiVersion": "guideway.dev/v1alpha1", "kind": "ExposurePolicy", "metadata": {"name": "any-endpoint", "namespace": namespace},
+        "spec": {"endpointAddresses": ["0.0.0.0/0", "::/0"], "allowNodeEndpoints": true},
+    })
+}

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use guideway_chaos_tests::repository::{self, Graph};
 
 /// Our crates that each of our crates may need directly.
-const MAY_SEE: [(&str, &[&str]); 39] = [
+const MAY_SEE: [(&str, &[&str]); 40] = [
     ("metrics", &[]),
     ("maglev", &[]),
     ("resources", &["maglev"]),
@@ -19,7 +19,8 @@ const MAY_SEE: [(&str, &[&str]); 39] = [
     ("identity", &[]),
     ("x509", &[]),
     ("consensus", &["identity", "metrics", "plan", "resources", "state"]),
-    ("accounting", &["metrics", "plan"]),
+    ("log-file", &[]),
+    ("accounting", &["log-file", "metrics", "plan"]),
     ("dataplane", &["accounting", "maglev", "metrics", "plan", "x509"]),
     ("health", &["metrics", "plan", "x509"]),
     ("netlink", &[]),
@@ -37,6 +38,7 @@ const MAY_SEE: [(&str, &[&str]); 39] = [
         &[
             "expose",
             "identity",
+            "log-file",
             "metrics",
             "oidc",
             "plan",
@@ -126,6 +128,7 @@ const MAY_SEE: [(&str, &[&str]); 39] = [
             "plan",
             "resources",
             "state",
+            "status",
             "system",
             "vip",
             "x509",
@@ -183,12 +186,12 @@ const LAYERS: [(&str, &str); 9] = [
     ),
     (
         "model/plan",
-        "fair digest node floating flow pin lease plan ban diagnosis health session traffic member trace",
+        "fair digest node floating flow pin lease plan ban diagnosis health session traffic member trace port_probe",
     ),
     (
         "model/status",
-        "condition edges host index view class drain floating_address grants listener policy wording addresses \
-         owner attach backend backend_ref binds default_mode backend_traffic exposure endpoints requests certificates \
+        "condition edges host index view class drain floating_address grants listener targeting precedence policy wording addresses \
+         owner attach backend backend_ref binds default_mode backend_traffic exposure loopback endpoints requests certificates \
          claims inputs up_to_date backend_tls client_certificate client_traffic gateway_tls listener_view healthy \
          survival gateway route listener_set kube_proxy load_balancer service overlay",
     ),

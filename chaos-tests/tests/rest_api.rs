@@ -7,7 +7,7 @@ use std::path::Path;
 use guideway_chaos_tests::kubectl::Kubectl;
 use guideway_chaos_tests::page::{self, Block};
 use guideway_chaos_tests::workload::traffic::Answer;
-use guideway_chaos_tests::{Cluster, Endpoint, binary, wait};
+use guideway_chaos_tests::{Cluster, Endpoint, binary, manifest, wait};
 
 pub(crate) fn rest_guide_commands_work(cluster: &Cluster) {
     let endpoint = Endpoint::start("db", cluster.addresses().endpoint(0));
@@ -32,6 +32,8 @@ pub(crate) fn rest_guide_commands_work(cluster: &Cluster) {
         shell(block).unwrap_or_else(|failure| panic!("docs/start/rest-api.md:{}: {failure}", block.line))
     };
 
+    // As the demo does, whose servers are on loopback too.
+    cluster.api(0).apply(&manifest::any_endpoint_policy("default"));
     run(token);
     wait::until("the token is accepted", || shell(problems));
 

@@ -91,6 +91,7 @@ fn foreign_listeners_are_protected(tenancy: &Tenancy) {
     let gateway = placed(manifest::gateway_with("edge", listeners), "bank");
     api.apply(&gateway);
     api.apply(&placed(manifest::service("till", 80), "bank"));
+    api.apply(&manifest::any_endpoint_policy("shop"));
     api.wait_condition(&gateway, "Programmed", "True");
 
     let jane = tenancy.jane(1);

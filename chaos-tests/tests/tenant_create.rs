@@ -17,6 +17,7 @@ use guideway_chaos_tests::{Addresses, Endpoint, manifest, wait};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+const USAGE: i32 = 2;
 /// The exit code of a request that the cluster rejects.
 const REJECTED: i32 = 6;
 
@@ -41,7 +42,7 @@ struct Tenant<'a> {
 #[test]
 fn created_tenant_is_isolated() {
     let site = Site::start();
-    let shop = site.tenant("shop", "");
+    let shop = site.tenant("shop", " --endpoints any");
     let endpoints = site.addresses.endpoint(0);
     let bank = site.tenant("bank", &format!(" --endpoints {endpoints} --max-flows 4"));
     limits_are_read_only(&shop);
@@ -200,7 +201,8 @@ impl Site {
             "tenant create shop --pool missing",
             "there is no IPAddressPool",
         );
-        let printed = site.admin.must("tenant create shop --dry-run");
+        site.admin.fails(USAGE, "tenant create shop", "--endpoints is required");
+        let printed = site.admin.must("tenant create shop --endpoints any --dry-run");
         assert!(printed.err.contains("no address to listen on"), "{printed:?}");
         assert!(printed.out.contains("kind: ExposurePolicy"), "{printed:?}");
         assert_eq!(site.admin.names("namespaces").len(), 1);

@@ -40,6 +40,8 @@ fn a_token_has_its_own_role_until_it_is_revoked() {
     assert_eq!(viewer.names("nodes").len(), cluster.size());
     viewer.fails(6, &format!("{expose} -n shop"), "forbidden");
     editor.fails(6, &expose, "forbidden");
+    editor.fails(6, &format!("{expose} -n shop"), "is a loopback address");
+    cluster.api(0).apply(&manifest::any_endpoint_policy("shop"));
     editor.must(&format!("{expose} -n shop"));
     assert_eq!(viewer.names("gateways -n shop"), ["gateway/db"]);
     editor.must("delete all -n shop -l guideway.dev/expose=db");

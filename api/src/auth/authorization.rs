@@ -1,5 +1,6 @@
 //! RBAC authorization of a request.
 
+mod loopback;
 mod watch;
 
 use guideway_oidc::TENANT_GROUP_PREFIX;
@@ -17,6 +18,7 @@ use crate::http::status::Status;
 use crate::request::caller::Caller;
 use crate::request::target::Target;
 
+pub(crate) use self::loopback::restrict_endpoints;
 pub(crate) use self::watch::WatchAuthorization;
 
 /// Authorizes a resource request before any lookup, so that a denial does not reveal whether the object exists.

@@ -327,7 +327,7 @@ impl Item {
             let (key, expected, uid) = (self.key(), None, None);
             applied(state, Command::Delete { key, expected, uid })
         });
-        let Some(planned) = request.planned(server, without.as_ref().unwrap_or(state))? else {
+        let Some(mut planned) = request.planned(server, without.as_ref().unwrap_or(state))? else {
             let object = stored(state, &self.target, &self.target.key(self.kind))?;
             let meta = object.meta();
             // A no-op replace keeps the object's version as a precondition of the set, without changing it.
@@ -346,6 +346,7 @@ impl Item {
         if let Command::Create { object, .. } | Command::Replace { object, .. } = &planned.command {
             authorization::check_grant(state, &self.target, object)?;
         }
+        authorization::restrict_endpoints(state, &self.target, &mut planned.command)?;
         Ok(Write {
             result: match &planned.command {
                 Command::Create { .. } => ApplyResult::Created,

@@ -118,8 +118,10 @@ async fn execute(
         return Ok(Vec::new());
     }
     let mut authorized = Vec::with_capacity(steps.len());
-    for Step { key, command } in steps {
-        authorize(server, state, &target_of(rollback, &key), &command)?;
+    for Step { key, mut command } in steps {
+        let target = target_of(rollback, &key);
+        authorize(server, state, &target, &command)?;
+        authorization::restrict_endpoints(state, &target, &mut command)?;
         let command = server.encrypted(command, state)?;
         authorized.push(Step { key, command });
     }

@@ -145,11 +145,12 @@ pub(crate) struct Written {
 pub(crate) async fn submit(
     server: &Server,
     target: &Target,
-    command: Command,
+    mut command: Command,
     dry_run: bool,
 ) -> Result<Written, Status> {
     let state = server.state(Freshness::Local).await?;
     written_object(&command).map_or(Ok(()), |object| authorization::check_grant(&state, target, object))?;
+    authorization::restrict_endpoints(&state, target, &mut command)?;
     shares::check_rebalances(server, &state, &target.caller, std::slice::from_ref(&command))?;
     // Some faults of a Secret are found only while it is encrypted.
     let command = server.encrypted(command, &state)?;

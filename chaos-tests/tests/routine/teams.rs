@@ -27,7 +27,7 @@ fn each_role_exports_and_prunes_what_belongs_to_it() {
     let cluster = Cluster::start_single();
     let shell = Shell::new(&cluster, cluster.directory());
     shell.run(&format!(
-        "guideway tenant create shop --role admin --user team; guideway expose db --port {} --to 10.0.0.1 --no-wait
+        "guideway tenant create shop --endpoints any --role admin --user team; guideway expose db --port {} --to 10.0.0.1 --no-wait
          echo '{DISGUISED}' | guideway apply -f -",
         cluster.free_port()
     ));
@@ -94,7 +94,9 @@ fn a_service_that_shares_its_address_returns_with_a_rollback_or_its_export() {
 fn a_tenant_gets_another_role_and_keeps_its_users() {
     let cluster = Cluster::start_single();
     let shell = Shell::new(&cluster, cluster.directory());
-    shell.run("guideway tenant create shop --role admin --user team; guideway tenant create shop --role edit");
+    shell.run(
+        "guideway tenant create shop --endpoints any --role admin --user team; guideway tenant create shop --role edit",
+    );
     let bindings =
         shell.run("guideway get rolebindings -n shop -o yaml | grep -E '^ +name: \"?(admin|edit|team)' | xargs");
     assert_eq!(bindings.matches("name:").count(), 2, "{bindings}");

@@ -28,7 +28,8 @@ impl Affected {
         // Do not compare generations: the other state may be from another cluster.
         let same_spec = old
             .zip(new)
-            .is_some_and(|(old, new)| old.meta().uid == new.meta().uid && spec_equal(old, new));
+            .is_some_and(|(old, new)| old.meta().uid == new.meta().uid && spec_equal(old, new))
+            && !guideway_status::loopback::restrictions_differ(state.level(), old, new);
         if let (Some(Object::Service(old)), Some(Object::Service(new))) = (old, new) {
             self.listeners |= old.source_ranges() != new.source_ranges();
             if has_direct_return(old) != has_direct_return(new) {

@@ -14,6 +14,7 @@ use guideway_resources::resource::{
 
 use crate::backend_ref::{Referent, protocol_of, resolve};
 use crate::exposure::EndpointFilter;
+use crate::loopback;
 use crate::view::StateView;
 
 /// For each valid backendRef with non-zero weight, its name and the endpoints that would be ready without Drains.
@@ -28,13 +29,18 @@ pub fn undrained(state: &dyn StateView, route: &AnyRoute<'_>) -> Vec<(String, Ve
     .collect()
 }
 
-/// The endpoints and display name of a referent. Omits the endpoints that the ExposurePolicies of its namespace forbid.
+/// The endpoints and display name of a referent. Omits those that the ExposurePolicies of its namespace forbid, and without such a
+/// policy the loopback addresses of restricted names.
 pub fn endpoints(state: &dyn StateView, route: &AnyRoute<'_>, referent: &Referent<'_>) -> (Found, String) {
     let (mut found, origin) = unfiltered(state, route, referent);
     if let Some(filter) = EndpointFilter::of(state, referent.namespace()) {
         let is_allowed = |address: &SocketAddr| filter.violation(address.ip()).is_none();
         found.ready.retain(|(address, _)| is_allowed(address));
         found.draining.retain(is_allowed);
+    } else if loopback::is_restricted(state, referent) {
+        let barred = loopback::barred(state, referent, &found.addresses());
+        found.ready.retain(|(address, _)| !barred.contains(address));
+        found.draining.retain(|address| !barred.contains(address));
     }
     (found, origin)
 }
@@ -45,7 +51,15 @@ pub(crate) fn forbidden(state: &dyn StateView, route: &AnyRoute<'_>) -> Vec<Stri
     let refs = route.spec.backend_refs().iter();
     refs.filter_map(|backend| {
         let referent = resolve(state, &key, backend).ok()?;
-        let filter = EndpointFilter::of(state, referent.namespace())?;
+        let Some(filter) = EndpointFilter::of(state, referent.namespace()) else {
+            let (found, origin) =
+                loopback::is_restricted(state, &referent).then(|| unfiltered(state, route, &referent))?;
+            let address = loopback::barred(state, &referent, &found.addresses()).pop_first()?;
+            return Some(format!(
+                "{origin}: {}",
+                loopback::violation(referent.namespace(), address.ip())
+            ));
+        };
         let (found, origin) = unfiltered(state, route, &referent);
         let violation = found
             .ready
@@ -88,6 +102,11 @@ pub struct Found {
 }
 
 impl Found {
+    fn addresses(&self) -> Vec<SocketAddr> {
+        let ready = self.ready.iter().map(|(address, _)| address);
+        ready.chain(&self.draining).copied().collect()
+    }
+
     /// Applies Drains: drained endpoints keep their sessions, except flows that are to be rebalanced.
     pub fn drained(mut self, state: &dyn StateView, flows: bool) -> Found {
         let keeps = |address: &SocketAddr| match state.drain_effect(*address) {

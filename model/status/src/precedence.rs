@@ -4,7 +4,7 @@ use guideway_resources::inheritance::{Merged, TrafficPolicy};
 use guideway_resources::level;
 use guideway_resources::object::ObjectKey;
 
-use crate::policy::of_target;
+use crate::targeting::of_target;
 use crate::view::StateView;
 
 /// Policies from the most to the least specific, and those of one target from the oldest to the youngest.

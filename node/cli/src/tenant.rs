@@ -24,8 +24,8 @@ const MANAGER: &str = "guideway-tenant";
 
 const RBAC: &str = "rbac.authorization.k8s.io";
 
-/// Unicast addresses, without loopback and link-local ones. The policy itself excludes the addresses of nodes and pools.
-const DEFAULT_ENDPOINTS: [&str; 5] = [
+/// `--endpoints any`: unicast addresses, without loopback and link-local ones. The policy itself excludes the addresses of nodes and pools.
+const ANY_ENDPOINT: [&str; 5] = [
     "1.0.0.0-126.255.255.255",
     "128.0.0.0-169.253.255.255",
     "169.255.0.0-223.255.255.255",
@@ -59,10 +59,10 @@ pub(super) struct CreateArgs {
     /// IPAddressPool whose addresses the tenant may listen on; repeatable. Default: every address pool with sharing: SameNamespace
     #[arg(long = "pool", value_name = "POOL", value_parser = NonEmptyStringValueParser::new())]
     pools: Vec<String>,
-    /// Address, range or CIDR of the tenant's endpoints; repeatable. Default: all but loopback and link-local addresses. Those of
-    /// nodes and address pools are never allowed
-    #[arg(long, value_name = "CIDR", value_parser = super::pool::address_range)]
-    endpoints: Vec<AddressRange>,
+    /// Address, range or CIDR of the tenant's servers, or any for all but loopback addresses; repeatable, and required for a new
+    /// tenant. Those of nodes and address pools are never allowed
+    #[arg(long, value_name = "CIDR", value_parser = endpoint_ranges)]
+    endpoints: Vec<Ranges>,
     /// Forwarding mode to allow beside Proxy; repeatable
     #[arg(long, value_name = "MODE", value_enum, ignore_case = true)]
     forwarding: Vec<Forwarding>,
@@ -81,6 +81,14 @@ pub(super) struct CreateArgs {
     /// Overwrite fields that were changed by other means since the last `tenant create`
     #[arg(long)]
     force_conflicts: bool,
+}
+
+/// The ranges that one `--endpoints` stands for.
+type Ranges = Box<[AddressRange]>;
+
+fn endpoint_ranges(text: &str) -> Result<Ranges, String> {
+    let texts = if text == "any" { &ANY_ENDPOINT[..] } else { &[text] };
+    texts.iter().map(|text| super::pool::address_range(text)).collect()
 }
 
 /// A flag whose value is stored.
@@ -110,6 +118,11 @@ pub(super) enum TenantError {
          spec.sharing to SameNamespace. Nothing was changed"
     )]
     SharedPool(String),
+    #[error(
+        "--endpoints is required, or the tenant could publish the servers of other teams; name its network, as in --endpoints \
+         10.20.0.0/16, or use --endpoints any. Nothing was changed"
+    )]
+    NoEndpoints,
     #[error("{message}\nNothing was changed. Use --force-conflicts to overwrite these fields.")]
     Conflict { message: String },
 }
@@ -122,6 +135,9 @@ pub(super) async fn execute(client: &Client, task: &Task) -> Result<String, Tena
     let pools = serde_json::from_value(list["items"].take()).map_err(|_| RequestError::NotJson { url })?;
     let addresses = args.listener_addresses(pools)?;
     let policy = stored::policy(client, args, args.policy(&addresses)).await?;
+    if policy["spec"]["endpointAddresses"] == json!([]) && args.endpoints.is_empty() {
+        return Err(TenantError::NoEndpoints);
+    }
     if policy["spec"]["addresses"] == json!([]) {
         client::warn(&[
             "the tenant has no address to listen on; give an IPAddressPool spec.sharing: SameNamespace, and run this \
@@ -192,10 +208,7 @@ impl CreateArgs {
     }
 
     fn policy(&self, addresses: &[AddressRange]) -> Value {
-        let endpoints = match self.endpoints.as_slice() {
-            [] => json!(DEFAULT_ENDPOINTS),
-            endpoints => json!(endpoints),
-        };
+        let endpoints = self.endpoints.concat();
         let mut modes = vec![Forwarding::Proxy];
         for mode in &self.forwarding {
             if !modes.contains(mode) {

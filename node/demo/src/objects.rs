@@ -1,4 +1,4 @@
-//! The Backend, TCPRoute and Gateway that a demo applies through the API.
+//! The objects that a demo applies through the API.
 
 use serde_json::{Value, json};
 
@@ -16,7 +16,21 @@ pub(super) fn all(endpoints: Option<&Endpoints>, traffic: Option<&Traffic>) -> V
     let more = traffic
         .into_iter()
         .flat_map(|traffic| traffic::objects(traffic.servers()));
-    own.chain(more).collect()
+    [loopback_policy()].into_iter().chain(own).chain(more).collect()
+}
+
+/// The demo's servers are on loopback, which a token with the role `edit` could not name otherwise.
+fn loopback_policy() -> (String, Value) {
+    let policy = json!({
+        "apiVersion": "guideway.dev/v1alpha1",
+        "kind": "ExposurePolicy",
+        "metadata": {"name": NAME, "namespace": "default"},
+        "spec": {"endpointAddresses": ["0.0.0.0/0", "::/0"], "allowNodeEndpoints": true}
+    });
+    (
+        "/apis/guideway.dev/v1alpha1/namespaces/default/exposurepolicies".to_owned(),
+        policy,
+    )
 }
 
 /// The Gateway comes last, so that its listener never accepts a session for which there is no route.

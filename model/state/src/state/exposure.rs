@@ -1,18 +1,20 @@
 //! Enforces a namespace's ExposurePolicies when an object is written.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use guideway_resources::kind::Kind;
 use guideway_resources::object::Object;
 use guideway_resources::resource::{
-    BackendTrafficPolicy, ExposurePolicySpec, GatewayAddress, HealthCheck, Listener, ServiceType, port_range,
+    BackendTrafficPolicy, EndpointSlice, ExposurePolicySpec, GatewayAddress, HealthCheck, Listener, ServiceType,
+    port_range,
 };
 use guideway_resources::settings::ForwardingMode;
 use guideway_status::addresses::usable_value;
 use guideway_status::exposure::EndpointFilter;
 use guideway_status::host::HostKey;
 use guideway_status::index::parent_key;
+use guideway_status::loopback;
 
 use super::State;
 use crate::outcome::Refusal;
@@ -52,6 +54,27 @@ impl State {
             }
         }
         self.admit_endpoints(object, stored)
+    }
+
+    /// The first loopback address or port that a write adds and no ExposurePolicy allows, as its field and the rule.
+    pub fn added_loopback(&self, object: &Object) -> Option<String> {
+        let namespace = &object.meta().namespace;
+        let mut found = destinations(object);
+        found.retain(|destination, _| loopback::is_closed(self, namespace, destination.address()));
+        let stored = self.get(&object.key()).filter(|_| !found.is_empty());
+        let before = stored.map(destinations).unwrap_or_default();
+        let is_new = |destination: &Destination| match (destination, stored) {
+            (Destination::Endpoint(address), Some(stored)) => {
+                !ports(object, *address).is_subset(&ports(stored, *address))
+            }
+            _ => false,
+        };
+        let mut found = found.into_iter();
+        let (destination, field) =
+            found.find(|(destination, _)| !before.contains_key(destination) || is_new(destination))?;
+        let of_policy = EndpointFilter::of(self, namespace).and_then(|filter| filter.violation(destination.address()));
+        let rule = of_policy.unwrap_or_else(|| loopback::violation(namespace, destination.address()));
+        Some(format!("{field}: {rule}"))
     }
 
     fn admit_endpoints(&self, object: &Object, stored: Option<&Object>) -> Result<(), Refusal> {
@@ -121,6 +144,27 @@ fn destinations(object: &Object) -> BTreeMap<Destination, &'static str> {
         .into_iter()
         .map(|address| (Destination::Endpoint(address), field));
     endpoints.chain(probe).chain(agent).chain(own).collect()
+}
+
+/// The ports of an object's endpoints at an address.
+fn ports(object: &Object, address: IpAddr) -> BTreeSet<u16> {
+    let of_slice = |slice: &EndpointSlice| {
+        let has_address = (slice.endpoints.iter()).any(|endpoint| slice.address(endpoint) == Some(address));
+        BTreeSet::from_iter(slice.ports.iter().filter_map(|port| port.port).filter(|_| has_address))
+    };
+    match object {
+        Object::Backend(backend) => {
+            let own = backend
+                .spec
+                .endpoints
+                .iter()
+                .filter(|endpoint| endpoint.ip == Some(address));
+            own.map(|endpoint| endpoint.port).collect()
+        }
+        Object::EndpointSlice(slice) => of_slice(slice),
+        Object::Endpoints(endpoints) => endpoints.slices().flat_map(|slice| of_slice(&slice)).collect(),
+        _ => BTreeSet::new(),
+    }
 }
 
 /// Describes a violation, and lists the allowed values.

@@ -21,7 +21,8 @@ impl State {
         self.measure(key, now, &mut work.dirty_status);
         work.dirty_status.insert(key.clone());
         let generation = |object: &Object| (object.meta().uid.clone(), object.meta().generation);
-        let same_spec = before.map(generation) == now.map(generation);
+        let same_spec = before.map(generation) == now.map(generation)
+            && !guideway_status::loopback::restrictions_differ(self.level, before, now);
         self.queue_drain_status(before, now, work);
         match key.kind {
             Kind::Namespace => {

@@ -227,3 +227,36 @@ fn addresses_and_reports_are_bounded() {
         Outcome::Refused(Refusal::TooMany { .. })
     ));
 }
+
+#[test]
+fn restricted_name_leads_to_loopback_only_with_an_exposure_policy() {
+    let mut world = world();
+    let (local, remote) = (IpAddr::from([127, 0, 0, 9]), IpAddr::from([10, 0, 0, 1]));
+    let found = Answer {
+        found: [local, remote].into(),
+        ..Answer::default()
+    };
+    for node in 1..=3 {
+        find(&mut world, node, &found);
+    }
+    let ready = |world: &World| endpoint_phase(world, EndpointPhase::Ready);
+    assert_eq!(ready(&world), [remote, local]);
+
+    let mut marked = backend("b", json!([{"hostname": "DB.test", "port": 80}]));
+    marked["metadata"]["annotations"] = json!({"guideway.dev/no-loopback": NAME});
+    world.replace(marked);
+    assert_eq!(ready(&world), [remote]);
+    let conditions = world.parent("r").conditions;
+    assert!(
+        conditions
+            .iter()
+            .any(|condition| condition.reason == "EndpointNotAllowed"),
+        "{conditions:?}"
+    );
+
+    let allowed = json!({"endpointAddresses": ["0.0.0.0/0"]});
+    world.create(json!({"kind": "ExposurePolicy", "metadata": {"name": "local"}, "spec": allowed}));
+    assert_eq!(ready(&world), [remote, local]);
+    world.delete(Kind::ExposurePolicy, "default", "local");
+    assert_eq!(ready(&world), [remote]);
+}
