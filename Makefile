@@ -21,7 +21,7 @@ image: ## Build an OCI image archive in target/package (docs/start/containers.md
 	@scripts/prerequisites.sh && scripts/ui.sh && cargo build --release --locked --package guideway-node --bin guideway
 	@scripts/image.py $${CARGO_TARGET_DIR:-target}/release/guideway $${CARGO_TARGET_DIR:-target}/package
 
-check: ## Format, lints and unit tests: the quick check before a commit
+check: ## Tests, lints and format of the changed crates: the quick check before a commit; takes BASE
 	@scripts/check.sh
 
 test: ## Run the tests that need neither root nor a system package; takes FILTER (docs/development/tests.md)

@@ -7,8 +7,6 @@ source scripts/test-build.sh
 
 build_tests --tests
 built=$SECONDS log=$target/test.log code=0
-# Many tests wait for a socket or a timer, and leave their core to others.
-export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((4 * $(nproc)))}
 { [[ -n ${FILTER:-} ]] || NO_COLOR=1 scripts/ui.sh --test; } >"$log.ui" 2>&1 &
 dashboard=$!
 cargo test --workspace --tests --locked --no-fail-fast -- --format terse ${FILTER:+"$FILTER"} 2>&1 | tee "$log" || code=$?
