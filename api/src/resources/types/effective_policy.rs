@@ -41,13 +41,37 @@ const MAX_VALUE_CHARS: usize = 200;
 
 /// A value as one line of flow-style YAML.
 pub(crate) fn summary(value: &Value) -> String {
-    let text = value
-        .to_string()
-        .replace("\":", ": ")
-        .replace(",\"", ", ")
-        .replace('"', "");
+    let text = flow(value);
     match text.char_indices().nth(MAX_VALUE_CHARS) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text,
+    }
+}
+
+fn flow(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.escape_debug().to_string(),
+        // An ACL may have 100 000 entries, and each takes at least a character.
+        Value::Array(items) => format!(
+            "[{}]",
+            Vec::from_iter(items.iter().take(MAX_VALUE_CHARS).map(flow)).join(", ")
+        ),
+        Value::Object(fields) => {
+            let fields = fields.iter().map(|(name, value)| format!("{name}: {}", flow(value)));
+            format!("{{{}}}", Vec::from_iter(fields).join(", "))
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) => value.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn punctuation_in_a_value_stays() {
+        let value = serde_json::json!({"cidrs": ["10.0.0.0/8", "::1"], "send": "a,\n", "port": 1});
+        assert_eq!(
+            super::summary(&value),
+            r"{cidrs: [10.0.0.0/8, ::1], send: a,\n, port: 1}"
+        );
     }
 }

@@ -86,7 +86,7 @@ fn login(secret: &Secret) -> Result<Login, &'static str> {
     let text = |key: &str| {
         let value = secret.data.get(key).map(|value| str::from_utf8(&value.0)).transpose();
         let value = value.map_err(|_| "must have UTF-8 text in its keys username, password and database")?;
-        Ok(value.map(|value| {
+        Ok::<_, &str>(value.map(|value| {
             value
                 .trim_start_matches('\u{feff}')
                 .trim_end_matches(['\r', '\n'])

@@ -16,7 +16,7 @@ use hickory_resolver::lookup::Lookup;
 use hickory_resolver::lookup_ip::LookupIp;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::net::{DnsError, NetError};
-use hickory_resolver::proto::op::Query;
+use hickory_resolver::proto::op::{Query, ResponseCode};
 use hickory_resolver::proto::rr::{Name, RecordType};
 use hickory_resolver::system_conf::parse_resolv_conf;
 use hickory_resolver::{Hosts, TokioResolver};
@@ -102,8 +102,12 @@ impl Client {
             // Unlike a hostname, a name in DNS may have an underscore.
             let name = Name::from_ascii(name)?;
             answer = ask_in_order(&config, &options, |resolver| query(resolver, name.clone())).await;
-            // After a failure, the search list could lead to an unrelated host.
-            if !answer.as_ref().is_err_and(NetError::is_no_records_found) {
+            // After a failure, the search list could lead to an unrelated host. A server refuses the names outside its zones every time.
+            let is_refused = matches!(
+                answer,
+                Err(NetError::Dns(DnsError::ResponseCode(ResponseCode::Refused)))
+            );
+            if !is_refused && !answer.as_ref().is_err_and(NetError::is_no_records_found) {
                 break;
             }
         }

@@ -47,7 +47,8 @@ impl Answers {
         match result {
             Ok(found) => {
                 let (ttl, endpoints) = (found.ttl.clamp(MIN_TTL, MAX_TTL), found.endpoints());
-                (tracked.due, tracked.failures, tracked.found) = (Some(now + ttl), 0, endpoints.len());
+                (tracked.due, tracked.failures) = (Some(now + ttl), 0);
+                tracked.found = endpoints.iter().map(|(_, address)| *address).collect();
                 let groups: BTreeSet<SrvGroup> = known.keys().chain(found.groups.keys()).copied().collect();
                 tracked.groups.retain(|group, _| groups.contains(group));
                 for group in groups {
@@ -76,7 +77,7 @@ impl Answers {
             Err(problem) => {
                 tracked.due = Some(now + RETRY);
                 tracked.failures = tracked.failures.saturating_add(1);
-                if tracked.failures < FAILURES && tracked.found > 0 {
+                if tracked.failures < FAILURES && !tracked.found.is_empty() {
                     return;
                 }
                 // With an error for each group, this node does not block the other nodes' removals.

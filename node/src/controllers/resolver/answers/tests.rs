@@ -70,10 +70,10 @@ fn removal_after_alternating(ttl_s: u64) -> Option<u64> {
 }
 
 #[test]
-fn changing_subsets_keep_an_address_for_twenty_answers_or_three_capped_ttls() {
+fn changing_subsets_keep_an_address_until_twenty_answers_agree() {
     assert_eq!(
         [1, 100, 86_400].map(removal_after_alternating),
-        [190, 300, 900].map(Some)
+        [190, 200, 200].map(Some)
     );
 }
 
