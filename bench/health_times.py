@@ -26,8 +26,9 @@ import time
 from cluster import BACKEND, GATEWAY, ROUTE, Api, Demo, backend, figures, gateway, route, wait
 
 PORT = 20000
-INTERVAL_MS, FALL = 500, 3
-GOALS_MS = {"stopped": 1000, "killed": 1000, "frozen": 2 * INTERVAL_MS * FALL, "firewalled": 2 * INTERVAL_MS * FALL}
+INTERVAL_MS, TIMEOUT_MS, FALL = 2000, 2000, 3
+SILENT_MS = INTERVAL_MS + TIMEOUT_MS * FALL
+GOALS_MS = {"stopped": 1000, "killed": 1000, "frozen": SILENT_MS, "firewalled": SILENT_MS}
 CHECK = {"active": {"type": "TCP", "tcp": {"receive": {"type": "Text", "text": "e"}}}}
 INSIDE = "GUIDEWAY_BENCH_NAMESPACE"
 
@@ -181,7 +182,7 @@ def main():
     parser.add_argument("--kinds", nargs="+", choices=list(GOALS_MS), default=list(GOALS_MS))
     parser.add_argument("--clients", type=int, default=24)
     parser.add_argument("--patience", type=float, default=1, help="seconds that a client waits for an answer")
-    parser.add_argument("--seconds", type=float, default=6, help="how long clients go on after the failure")
+    parser.add_argument("--seconds", type=float, default=10, help="how long clients go on after the failure")
     o = parser.parse_args()
     if INSIDE not in os.environ:
         # What is firewalled there is nobody else's.

@@ -45,7 +45,7 @@ fn documented_manifests_take_effect() {
         }
     }
     let protocols = applied.keys().filter(|page| page.contains("/protocols/")).count();
-    assert_eq!(protocols, 14, "the protocols have their manifests: {applied:?}");
+    assert_eq!(protocols, 13, "the protocols have their manifests: {applied:?}");
 }
 
 /// Every page of docs/, and README.

@@ -226,7 +226,7 @@ fn wait_logged(cluster: &Cluster, parts: &[&str]) {
 
 pub(crate) fn close_on_down_and_fail_open(cluster: &Cluster) {
     let mut check = quick();
-    check["sessionsOnDown"] = json!("Close");
+    (check["sessionsOnDown"], check["panicThreshold"]) = (json!("Close"), json!(1));
     let mut site = Site::start(cluster, 3, check);
     let mut closing = site.session_to(cluster, 2, 0);
     let mut staying = site.session_to(cluster, 2, 1);

@@ -156,13 +156,24 @@ pub(crate) fn udp_flow_leaves_a_frozen_server(cluster: &Cluster) {
 pub(crate) fn postgresql_logs_no_probe(cluster: &Cluster) {
     let postgres = Postgres::start(cluster.addresses().endpoint(0));
     let (server, port) = (postgres.address(), cluster.free_port());
-    let printed = CommandLine::new(cluster.kubeconfig())
-        .must(&format!("expose db --port {port} --to {server} --check postgresql"));
+    let logged = postgres.log().len();
+    let printed = CommandLine::new(cluster.kubeconfig()).must(&format!(
+        "expose db --port {port} --to {server} --check postgresql --check-interval 200ms"
+    ));
+    assert_eq!(
+        postgres.log().split_off(logged),
+        [""; 0],
+        "a server that asks for a password"
+    );
     let advice = printed
         .err
         .lines()
         .find_map(|line| line.split_once("run on the server: "));
     postgres.psql(server, advice.expect("a statement").1).expect("a role");
+    let file = postgres.psql(server, "show hba_file").expect("a path");
+    let rules = std::fs::read_to_string(file.trim()).expect("the rules");
+    std::fs::write(file.trim(), format!("host postgres guideway all trust\n{rules}")).expect("the rules are writable");
+    postgres.psql(server, "select pg_reload_conf()").expect("a reload");
     let sessions = || {
         postgres.psql(
             server,
@@ -178,8 +189,8 @@ pub(crate) fn postgresql_logs_no_probe(cluster: &Cluster) {
             .then_some(())
             .ok_or_else(String::new)
     });
-    // A probe may have begun before the role existed.
+    // The server may log the reload later.
     let mut lines = postgres.log().split_off(logged);
-    lines.retain(|line| !line.contains("does not exist"));
+    lines.retain(|line| !line.contains("SIGHUP"));
     assert_eq!(lines, [""; 0]);
 }

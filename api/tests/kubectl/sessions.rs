@@ -127,7 +127,7 @@ async fn drains_are_shown_and_waited_for() {
     let kubectl = Kubectl::start().await;
     let drain = manifest(
         "apiVersion: guideway.dev/v1alpha1\nkind: Drain\nmetadata: {name: x}\n\
-         spec: {target: {endpoint: {ip: 10.0.0.1, port: 80}}}\n",
+         spec: {force: true, target: {endpoint: {ip: 10.0.0.1, port: 80}}}\n",
     );
     kubectl.ok(&["apply", "-f", path(&drain)]).await;
     let table = kubectl.ok(&["get", "drains"]).await;

@@ -152,6 +152,7 @@ async fn every_kind_supports_get_and_explain() {
         "certificates.guideway.dev",
         "trafficstats.guideway.dev",
         "closedsessions.guideway.dev",
+        "effectivepolicies.guideway.dev",
         "endpointhealths.guideway.dev",
         "exposedservices.guideway.dev",
         "problems.guideway.dev",

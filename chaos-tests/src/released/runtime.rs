@@ -119,7 +119,8 @@ fn configure_and_send(facts: &mut Inventory, node: &Member, addresses: &Addresse
     ]);
     let gateway = manifest::gateway_with("g", listeners);
     let mut checked = manifest::backend("dead", &[SocketAddr::from((addresses.endpoint(2), 1))]);
-    checked["spec"]["healthCheck"] = json!({"active": {}});
+    // It fails open, so that a session still meets the refusal.
+    checked["spec"]["healthCheck"] = json!({"active": {}, "panicThreshold": 1});
     let mut tls_route = manifest::route_to_backend("TLSRoute", "tls", "g", "tls", "tcp");
     tls_route["spec"]["hostnames"] = json!(["a.test"]);
     let mut authority = manifest::config_map("ca", "");

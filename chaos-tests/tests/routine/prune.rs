@@ -59,13 +59,8 @@ fn prune_deletes_only_what_the_files_lack() {
             .all(|line| line.ends_with(" unchanged"))
     );
 
-    let refusal = shell
-        .try_run("guideway apply -f empty --prune --all")
-        .expect_err("no input");
-    assert!(refusal.contains("no objects found"), "{refusal}");
+    assert_prune_needs_input_and_scope(&shell);
     shell.run("sed -i '/^  healthCheck:/,+1d' git/services/db.yaml");
-    let unscoped = shell.try_run("guideway apply -f git --prune").expect_err("no scope");
-    assert!(unscoped.contains("--namespace <NAMESPACE>|--all"), "{unscoped}");
     let exit_code = || shell.run("guideway diff -f git --prune --all --exit-code &>/dev/null && echo 0 || echo $?");
     assert_eq!(exit_code().trim(), "8");
     let diff = shell.run("guideway diff -f git --prune --all");
@@ -91,6 +86,18 @@ fn prune_deletes_only_what_the_files_lack() {
     );
     shell.run("guideway rollback --yes");
     assert_eq!(shell.run("guideway export --secrets"), everything);
+}
+
+fn assert_prune_needs_input_and_scope(shell: &Shell) {
+    for (flags, error) in [
+        ("-f empty --all", "no objects found"),
+        ("-f git", "--namespace <NAMESPACE>|--all"),
+    ] {
+        let refusal = shell
+            .try_run(&format!("guideway apply --prune {flags}"))
+            .expect_err(flags);
+        assert!(refusal.contains(error), "{refusal}");
+    }
 }
 
 #[test]

@@ -139,8 +139,9 @@ fn delete(kind: Kind, name: &str) -> Command {
     }
 }
 
+/// The simulation has no pings, so its check is as quick as those are.
 fn check(path: &str) -> Value {
-    json!({"active": {"type": "HTTP", "http": {"path": path}}})
+    json!({"active": {"type": "HTTP", "http": {"path": path}, "interval": "500ms", "timeout": "500ms"}})
 }
 
 fn backend(name: &str, lease_seconds: u64, omitted: Option<usize>) -> Value {

@@ -86,7 +86,7 @@ pub(super) const HEALTH_CHECK: &[Row] = &[
     setting("active.overrides.port", ALL, "the endpoint's"),
     setting("active.overrides.ip", ALL, "the endpoint's"),
     setting("active.secretRef.name", ALL, REQUIRED).since(level::SAFE_CHECKS),
-    setting("active.role", ALL, "Primary for a single writer, and otherwise Any").since(level::SAFE_CHECKS),
+    setting("active.role", ALL, "Primary for a single writer that no quorum elects, and otherwise Any").since(level::SAFE_CHECKS),
     setting("active.http.path", ALL, "/"),
     setting("active.http.method", ALL, "GET"),
     setting("active.http.hostname", ALL, "the probed address"),

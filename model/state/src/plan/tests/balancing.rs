@@ -105,7 +105,7 @@ fn standby_endpoints_take_over_in_order() {
     vote(&mut world, 3, false);
     assert_eq!(standings(&world), [Down, Ready, Down]);
     vote(&mut world, 2, false);
-    assert_eq!(standings(&world), [Ready, Down, Down], "panic mode");
+    assert_eq!(standings(&world), [Down, Down, Down]);
     vote(&mut world, 2, true);
     assert_eq!(standings(&world), [Down, Ready, Down]);
     vote(&mut world, 1, true);

@@ -267,7 +267,7 @@ fn policy_health_check_overrides_backend() {
         "g",
         json!([{"group": "guideway.dev", "kind": "Backend", "name": "b"}]),
     ));
-    assert_eq!(asks(&world), ["TCP"], "the Redis preset is a TCP probe");
+    assert_eq!(asks(&world), ["Redis"]);
     let before = world
         .state
         .check_targets()

@@ -153,9 +153,9 @@ fn panic_mode_follows_threshold() {
     all_vote(&mut world, 1, false);
     assert_eq!(ready(&world), [2]);
     all_vote(&mut world, 2, false);
-    assert_eq!(ready(&world), [1, 2]);
-    world.replace(checked(2, json!({"active": {}, "panicThreshold": 0})));
     assert_eq!(ready(&world), [0; 0]);
+    world.replace(checked(2, json!({"active": {}, "panicThreshold": 1})));
+    assert_eq!(ready(&world), [1, 2]);
     world.replace(checked(2, json!({"active": {}, "panicThreshold": 60})));
     all_vote(&mut world, 1, true);
     assert_eq!(ready(&world), [1, 2], "half of them is less than 60 %");
@@ -225,7 +225,7 @@ fn rate_limit_masks_failures_and_defers_recoveries() {
 
 #[test]
 fn only_healthy_endpoint_bypasses_rate_limit() {
-    let mut world = world(8, json!({"active": {}}));
+    let mut world = world(8, json!({"active": {}, "panicThreshold": 1}));
     for last in 1..=8 {
         all_vote(&mut world, last, false);
     }
@@ -384,7 +384,10 @@ fn closing_sessions_needs_policy_and_alternative() {
     let mut world = world(2, json!({"active": {}}));
     all_vote(&mut world, 1, false);
     assert_eq!(world.state.closing_endpoints().len(), 0);
-    world.replace(checked(2, json!({"active": {}, "sessionsOnDown": "Close"})));
+    world.replace(checked(
+        2,
+        json!({"active": {}, "sessionsOnDown": "Close", "panicThreshold": 1}),
+    ));
     let closing = world.state.closing_endpoints();
     let expected = ("default/r".to_owned(), ([10, 0, 0, 1], 80).into());
     assert_eq!(closing.into_iter().collect::<Vec<_>>(), [expected]);
@@ -394,7 +397,7 @@ fn closing_sessions_needs_policy_and_alternative() {
 
 #[test]
 fn draining_endpoint_is_health_checked() {
-    let mut world = world(3, json!({"active": {}, "sessionsOnDown": "Close"}));
+    let mut world = world(3, json!({"active": {}, "sessionsOnDown": "Close", "panicThreshold": 1}));
     let target = json!({"endpoint": {"ip": "10.0.0.3", "port": 80}});
     world.create(json!({"kind": "Drain", "metadata": {"name": "d"}, "spec": {"target": target}}));
     let closing = |world: &World| -> Vec<u16> {
