@@ -29,12 +29,12 @@ impl Default for Limits {
     }
 }
 
-/// Who may read a log.
+/// The users who may read a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readers {
     /// Only its owner. A missing directory is created likewise.
     Owner,
-    /// Those that the umask admits.
+    /// The users that the umask admits.
     Umask,
 }
 
