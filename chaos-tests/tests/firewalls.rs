@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use guideway_chaos_tests::lab::route::{Mode, Route};
-use guideway_chaos_tests::lab::site::{FAMILIES, IPV4, Site};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site};
 use guideway_chaos_tests::lab::{NODES, OUTSIDE};
 use guideway_chaos_tests::{manifest, wait};
 use serde_json::json;
@@ -206,4 +206,23 @@ pub(crate) fn listener_without_a_proxy_refuses_its_clients(site: &mut Site) {
         site.lab.must(node, "nft delete table inet strict");
     }
     route.wait_for_all(IPV4, "an endpoint", |greeting| !NODES.contains(&greeting.endpoint));
+}
+
+/// The settings that `import keepalived` gives a virtual server with NAT.
+pub(crate) fn preserved_client_address_keeps_to_the_firewall(site: &mut Site) {
+    let mut route = Route::new(site, "TCP", Mode::Nat);
+    (route.inherits_mode, route.preserves_client_address) = (true, true);
+    nftables_admits_one_client(site, &route.port.to_string());
+    let (denied, client) = (add_denied_clients(site, 94), site.host(OUTSIDE)[IPV4]);
+    without_serving(&[&route], denied, || {
+        route.apply(site);
+        (site.lab.api(1)).wait_condition(&route.gateway(), "Programmed", "True");
+        site.configure(&ENDPOINTS, "");
+        route.wait_for_all(IPV4, "the client's address", |greeting| greeting.peer.ip() == client);
+        site.wait_for_status(REASON, true);
+    });
+    for node in NODES {
+        site.lab.must(node, "nft delete table inet strict");
+    }
+    (site.lab.api(1)).wait_parent_condition(&route.object(), "guideway.dev/SurvivesNodeLoss", "True", "NAT");
 }

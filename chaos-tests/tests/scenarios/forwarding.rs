@@ -207,6 +207,7 @@ fn firewalld() {
     };
     Scenario::on(Site::start_auto(Topology::Layer2, &Setup::Plain, &layout))
         .run(firewalls::firewalld)
+        .run(firewalls::preserved_client_address_keeps_to_the_firewall)
         .finish();
 }
 
