@@ -377,6 +377,31 @@ tests:
               summary: Route shop/db fails some or all clients (ClientsDenied).
               runbook_url: docs/runbook.md#guidewayroutedegraded
 
+  # A standby serves, so the route has no problem.
+  - interval: 1m
+    input_series:
+      - series: 'guideway_cluster_problem{job="guideway",instance="a",scope="endpoint",name="shop/10.0.0.1:5432",reason="EndpointDown",state="degraded"}'
+        values: _x10 1x30
+      - series: 'guideway_cluster_problem{job="guideway",instance="a",scope="address",name="192.0.2.100",reason="NoStandby",state="degraded"}'
+        values: _x10 1x30
+    alert_rule_test:
+      - {eval_time: 10m, alertname: GuidewayEndpointDown, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayEndpointDown
+        exp_alerts:
+          - exp_labels: {severity: warning, job: guideway, name: "shop/10.0.0.1:5432", reason: EndpointDown}
+            exp_annotations:
+              summary: Endpoint shop/10.0.0.1:5432 fails its health check.
+              runbook_url: docs/runbook.md#guidewayendpointdown
+      - {eval_time: 10m, alertname: GuidewayObjectNeedsRepair, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayObjectNeedsRepair
+        exp_alerts:
+          - exp_labels: {severity: warning, job: guideway, scope: address, name: 192.0.2.100, reason: NoStandby}
+            exp_annotations:
+              summary: The address 192.0.2.100 needs repair (NoStandby).
+              runbook_url: docs/runbook.md#guidewayobjectneedsrepair
+
   # Node a backs up every hour, b has stopped doing so, and c has never succeeded.
   - interval: 1m
     input_series:

@@ -93,6 +93,22 @@ groups:
           summary: Route {{ $labels.name }} fails some or all clients ({{ $labels.reason }}).
           runbook_url: docs/runbook.md#guidewayroutedegraded
 
+      - alert: GuidewayEndpointDown
+        expr: max by (job, name, reason) (guideway_cluster_problem{scope="endpoint"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Endpoint {{ $labels.name }} fails its health check.
+          runbook_url: docs/runbook.md#guidewayendpointdown
+
+      - alert: GuidewayObjectNeedsRepair
+        expr: max by (job, scope, name, reason) (guideway_cluster_problem{scope=~"gateway|address|source"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The {{ $labels.scope }} {{ $labels.name }} needs repair ({{ $labels.reason }}).
+          runbook_url: docs/runbook.md#guidewayobjectneedsrepair
+
       - alert: GuidewayChangeNeedsAttention
         expr: max by (job, name, reason) (guideway_cluster_problem{scope=~"namespace|cluster",reason!="ACMERenewalFailing"}) == 1
         for: 1m

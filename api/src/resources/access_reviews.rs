@@ -8,7 +8,7 @@ use guideway_state::State;
 use guideway_state::rbac::{Attributes, ResourceAttributes, User, authorize, held};
 use serde_json::json;
 
-use crate::catalog::AccessReview;
+use crate::catalog::{AccessReview, Resource};
 use crate::context::Server;
 use crate::http::body::Payload;
 use crate::http::query::WriteParameters;
@@ -100,16 +100,19 @@ fn decision(
     non_resource: Option<NonResourceAction>,
 ) -> Result<AccessStatus, Cause> {
     let attributes = match (&resource, &non_resource) {
-        (Some(action), None) => Attributes::resource(
-            &action.verb,
-            ResourceAttributes {
-                group: &action.group,
-                resource: &action.resource,
+        (Some(action), None) => {
+            let mut all = Resource::all();
+            let served = all.find(|served| served.group == action.group && served.plural == action.resource);
+            let needed = served.map(|served| served.authorized_as());
+            let on = ResourceAttributes {
+                group: needed.map_or(&action.group, |needed| needed.group),
+                resource: needed.map_or(&action.resource, |needed| needed.plural),
                 subresource: &action.subresource,
                 namespace: &action.namespace,
                 name: &action.name,
-            },
-        ),
+            };
+            Attributes::resource(&action.verb, on)
+        }
         (None, Some(action)) => Attributes::path(&action.verb, &action.path),
         (Some(_), Some(_)) | (None, None) => {
             return Err(invalid_value(
@@ -147,11 +150,34 @@ fn rules(state: &State, user: &User, spec: &RulesSpec) -> Result<RulesStatus, Ca
             }
         }
     }
+    let presented = presented_rules(&resource_rules);
+    resource_rules.extend(presented);
     Ok(RulesStatus {
         resource_rules,
         non_resource_rules,
         incomplete: false,
     })
+}
+
+/// The rules for the kinds that have no permissions of their own, from those for the kinds that they present.
+fn presented_rules(rules: &[ResourceRule]) -> Vec<ResourceRule> {
+    let names = |list: &[String], name: &str| list.iter().any(|one| one == name || one == "*");
+    let mut presented = Vec::new();
+    for resource in Resource::all().filter(|resource| resource.authorized_as().plural != resource.plural) {
+        let needed = resource.authorized_as();
+        let granting = rules
+            .iter()
+            .filter(|rule| names(&rule.api_groups, needed.group) && names(&rule.resources, needed.plural));
+        let implicit = granting
+            .filter(|rule| !names(&rule.api_groups, resource.group) || !names(&rule.resources, resource.plural));
+        presented.extend(implicit.map(|rule| ResourceRule {
+            verbs: rule.verbs.clone(),
+            api_groups: vec![resource.group.to_owned()],
+            resources: vec![resource.plural.to_owned()],
+            resource_names: rule.resource_names.clone(),
+        }));
+    }
+    presented
 }
 
 fn invalid_value(field: &str, message: String) -> Cause {

@@ -145,6 +145,12 @@ async fn every_verb_by_role_and_namespace() {
                     let expected = is_allowed(test_user, rows[listed.qualified.as_str()], listed, verb, namespace);
                     let (code, denied) = send_request(&client, listed, verb, namespace).await;
                     sent += 1;
+                    if verb == "list" && can_list(&client, listed, namespace).await == denied {
+                        wrong.push(format!(
+                            "can-i disagrees for {} on {}",
+                            test_user.name, listed.qualified
+                        ));
+                    }
                     if denied == expected || code == 401 {
                         let scope = namespace.unwrap_or("the cluster");
                         wrong.push(format!(
@@ -166,6 +172,34 @@ async fn every_verb_by_role_and_namespace() {
 }
 
 /// Creates a namespaced and a cluster-wide user for each role, and one user without a role.
+/// What `auth can-i` says. In a namespace, `auth can-i --list` must say the same.
+async fn can_list(client: &Client, listed: &Listed, namespace: Option<&str>) -> bool {
+    let group = listed.group_version.rsplit_once('/').map_or("", |(group, _)| group);
+    let review = async |kind: &str, spec: Value| {
+        let path = format!("/apis/authorization.k8s.io/v1/{}s", kind.to_lowercase());
+        let body = json!({"apiVersion": "authorization.k8s.io/v1", "kind": kind, "spec": spec});
+        client.post(&path, &body).await.expect(201)["status"].clone()
+    };
+    let action =
+        json!({"verb": "list", "group": group, "resource": listed.plural, "namespace": namespace.unwrap_or("")});
+    let is_allowed = review("SelfSubjectAccessReview", json!({"resourceAttributes": action})).await["allowed"] == true;
+    if let Some(namespace) = namespace {
+        let status = review("SelfSubjectRulesReview", json!({"namespace": namespace})).await;
+        let has = |list: &Value, name: &str| {
+            list.as_array()
+                .into_iter()
+                .flatten()
+                .any(|one| one == name || one == "*")
+        };
+        let mut rules = status["resourceRules"].as_array().into_iter().flatten();
+        let is_listed = rules.any(|rule| {
+            has(&rule["verbs"], "list") && has(&rule["apiGroups"], group) && has(&rule["resources"], &listed.plural)
+        });
+        assert_eq!(is_listed, is_allowed, "{}", listed.qualified);
+    }
+    is_allowed
+}
+
 async fn test_users(cluster: &MemoryCluster, root: &Client) -> Vec<TestUser> {
     let mut test_users = Vec::new();
     for (role, name) in ROLES.iter().enumerate() {

@@ -269,7 +269,7 @@ pub(super) async fn execute(client: &Client, args: &ExposeArgs) -> Result<String
     let route = &serving.route;
     wait::report(&format!(
         "survives the loss of a node: {}",
-        super::survival::answer(route)
+        super::survival::answer(client, route).await
     ));
     let name = ["namespace", "name"].map(|field| route["metadata"][field].as_str().unwrap_or_default());
     // A role without statistics leaves the notice out.

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use guideway_client::nodes::items;
+use guideway_client::Client;
+use guideway_client::nodes::{items, nodes};
 use guideway_status::condition::{ACCEPTED, RESOLVED_REFS, SURVIVES_NODE_LOSS};
 use serde::Serialize;
 use serde_json::Value;
@@ -18,6 +19,9 @@ const NAMED_PER_LINE: usize = 4;
 
 const ONLY_FORWARDED: &str = "only with a forwarding mode other than Proxy, such as Auto";
 
+/// The reason of a route whose sessions are proxied on some of its addresses.
+const PARTIAL: &str = "Partial";
+
 /// The answer for one route.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct RouteSurvival {
@@ -29,8 +33,18 @@ pub(super) struct RouteSurvival {
 }
 
 /// `yes (NAT)`, or `no` with the reason.
-pub(super) fn answer(route: &Value) -> String {
-    RouteSurvival::from_condition(route).map_or_else(|| ONLY_FORWARDED.to_owned(), |survival| survival.answer())
+pub(super) async fn answer(client: &Client, route: &Value) -> String {
+    let Some(survival) = RouteSurvival::from_condition(route) else {
+        return ONLY_FORWARDED.to_owned();
+    };
+    // A tenant may not list the nodes.
+    let is_alone = nodes(client)
+        .await
+        .is_ok_and(|nodes| nodes.iter().filter(|node| node.live == Some(true)).count() < 2);
+    match survival.survives && is_alone {
+        true => format!("no, because no other node is live; the mode is {}", survival.reason),
+        false => survival.answer(),
+    }
 }
 
 /// The message of the route's `SurvivesNodeLoss` condition, if its status is Unknown.
@@ -62,7 +76,10 @@ pub(super) fn summary(routes: &[RouteSurvival], live_nodes: usize) -> String {
     for route in routes {
         groups.entry(route.answer()).or_default().push(&route.route);
     }
-    let surviving = routes.iter().filter(|route| route.survives).count();
+    let surviving = routes
+        .iter()
+        .filter(|route| route.survives && route.reason != PARTIAL)
+        .count();
     let mut text = format!(
         "\nRoutes whose sessions survive the loss of a node: {surviving} of {}.\n",
         routes.len()
@@ -118,7 +135,7 @@ impl RouteSurvival {
 
     fn answer(&self) -> String {
         match self.survives {
-            true if self.reason == "Partial" => format!("yes ({}): {}", self.reason, self.message),
+            true if self.reason == PARTIAL => format!("yes ({}): {}", self.reason, self.message),
             true => match self.message.split_once("; ") {
                 Some((_, exception)) => format!("yes ({}), but {exception}", self.reason),
                 None => format!("yes ({})", self.reason),
@@ -151,13 +168,14 @@ mod tests {
             route("nat", "True", Some(["True", "NAT", "forwarded"])),
             route("fallback", "True", Some(["False", "Proxy", "LRO\nis on"])),
             route("early", "True", Some(["True", "NAT", "forwarded; 2 are proxied"])),
+            route("ipv4", "True", Some(["True", PARTIAL, "IPv6 is proxied"])),
             route("unattached", "False", None),
         ];
         routes.extend((0..12).map(|number| route(&format!("p{number}"), "True", None)));
         let routes: Vec<RouteSurvival> = of_list(&json!({"items": routes})).collect();
         let text = summary(&routes, 3);
         for part in [
-            "loss of a node: 2 of 15.\n",
+            "loss of a node: 2 of 16.\n",
             "  yes (NAT), but 2 are proxied\n    TCPRoute a/early\n",
             "  yes (NAT)\n    TCPRoute a/nat\n",
             "  no (Proxy): LRO is on\n    TCPRoute a/fallback\n",
