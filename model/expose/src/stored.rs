@@ -100,6 +100,9 @@ impl Service {
         let is_new_writer =
             self.single_writer && self.check.is_none() && stored.backend["spec"]["singleWriter"].is_null();
         self.fill_omitted(&stored)?;
+        // IPsec and RADIUS use one port after the other, and must reach the same server on each.
+        let is_new_udp = stored.route.is_none() && self.protocol() == Protocol::Udp;
+        self.affinity |= is_new_udp && self.ports.len() > 1 && !reset.contains(&Setting::Affinity);
         self.complete()?;
         if is_new_writer {
             self.check_writer_port(stored.backend)?;

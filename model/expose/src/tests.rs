@@ -14,6 +14,19 @@ fn db(mut spec: Value) -> Result<Plan, Error> {
 }
 
 #[test]
+fn several_udp_ports_of_a_new_service_imply_affinity() {
+    for (protocol, ports, expected) in [
+        ("UDP", json!([500, 4500]), true),
+        ("UDP", json!([500]), false),
+        ("TCP", json!([80, 81]), false),
+    ] {
+        let spec = json!({"protocol": protocol, "ports": ports, "endpoints": ["10.0.0.1", "10.0.0.2"]});
+        let planned = format!("{:?}", db(spec.clone()).expect("a plan"));
+        assert_eq!(planned.contains("ClientIP"), expected, "{spec}");
+    }
+}
+
+#[test]
 fn each_invalid_field_is_named() {
     for (field, spec) in [
         ("ports", json!({"ports": []})),
