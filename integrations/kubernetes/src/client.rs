@@ -9,7 +9,10 @@ use futures_util::stream::BoxStream;
 use guideway_resources::Kind;
 use hyper::header::{CONTENT_TYPE, RETRY_AFTER};
 use hyper::{Method, Request, Response};
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioExecutor;
 use kube::client::Body;
+use kube::client::ConfigExt;
 use kube::config::{Config, Kubeconfig};
 use kube::core::WatchEvent;
 use serde_json::Value;
@@ -20,6 +23,10 @@ use crate::{kubeconfig, metrics};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A watch sends nothing, so only TCP keepalive finds out that its API server has gone. That takes four of these intervals at most.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(4);
+const KEEPALIVE_PROBES: u32 = 3;
 
 /// A longer `Retry-After` is cut to this, so that one response cannot stop a mirror for good.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
@@ -34,6 +41,23 @@ pub(crate) struct Client {
     source: String,
 }
 
+/// The library's own client has no TCP keepalive.
+fn transport(config: &Config) -> kube::Result<kube::Client> {
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    tcp.set_connect_timeout(Some(PROBE_TIMEOUT));
+    tcp.set_keepalive(Some(KEEPALIVE_INTERVAL));
+    tcp.set_keepalive_interval(Some(KEEPALIVE_INTERVAL));
+    tcp.set_keepalive_retries(Some(KEEPALIVE_PROBES));
+    let connector = config.rustls_https_connector_with_connector(tcp)?;
+    let service = tower::ServiceBuilder::new()
+        .layer(config.base_uri_layer())
+        .option_layer(config.auth_layer()?)
+        .map_err(tower::BoxError::from)
+        .service(hyper_util::client::legacy::Client::builder(TokioExecutor::new()).build(connector));
+    Ok(kube::Client::new(service, "default"))
+}
+
 impl Client {
     /// Makes no request. The error is a message for a condition.
     pub(crate) fn new(source: &str, kubeconfig: &str) -> Result<Client, String> {
@@ -41,12 +65,8 @@ impl Client {
         // The parser's error could quote a credential.
         let parsed: Kubeconfig =
             serde_json::from_str(&checked).map_err(|_| "a field of the kubeconfig has the wrong type".to_owned())?;
-        let mut config = Config::try_from(parsed).map_err(|error| error.to_string())?;
-        // It would come from HTTPS_PROXY.
-        config.proxy_url = None;
-        config.default_retry = false;
-        config.connect_timeout = Some(PROBE_TIMEOUT);
-        let transport = kube::Client::try_from(config).map_err(|error| error.to_string())?;
+        let config = Config::try_from(parsed).map_err(|error| error.to_string())?;
+        let transport = transport(&config).map_err(|error| error.to_string())?;
         let service = tower::service_fn(move |request| Box::pin(exchange(transport.clone(), request)));
         Ok(Client {
             inner: kube::Client::new(service, "default"),
