@@ -243,6 +243,10 @@ impl Segment {
             return;
         }
         if is_mutual {
+            // While it was out of reach, it may have owned any address.
+            if peer.answered.is_some() && !is_within(peer.answered, timeout, now) {
+                self.addresses.values_mut().for_each(|address| address.contest(now));
+            }
             (peer.answered, peer.applied, peer.has_leader) = (Some(now), heartbeat.applied, has_leader);
             self.witness = Some(now);
         }

@@ -125,6 +125,8 @@ pub(super) struct Address {
     /// Probes since the last answer.
     unanswered: u32,
     announced: Option<Duration>,
+    /// When this node last learned that another may have announced the address.
+    contested: Duration,
     /// How long the address had no owner before this node's tenure, if it has heard the previous one.
     unserved: Option<Duration>,
     provider: Provider,
@@ -150,6 +152,7 @@ impl Address {
             probed: None,
             unanswered: 0,
             announced: None,
+            contested: Duration::ZERO,
             unserved: None,
             provider: Provider::default(),
         }
@@ -179,6 +182,9 @@ impl Address {
             answered: is_mutual.then_some(now).or(before.and_then(|seen| seen.answered)),
         };
         self.peers.insert(from.node, seen);
+        if matches!(record.role, Role::Owner { .. }) {
+            self.contest(now);
+        }
         if let Some(owner) = record.supports.filter(|support| support.owns) {
             self.epoch = self.epoch.max(owner.epoch);
         }
@@ -248,7 +254,8 @@ impl Address {
         let problem = lasting.map(|conflict| AddressProblem {
             kind: ProblemKind::AddressInUse,
             message: format!(
-                "another host (MAC {}) answers for the address; remove it there, or use another address",
+                "another host (MAC {}) answers for the address; remove it there, or use another address. If it is a Kubernetes \
+                 node with kube-proxy in mode IPVS, set ipvs.strictARP to true",
                 conflict.mac.map(|byte| format!("{byte:02x}")).join(":")
             ),
         });

@@ -22,6 +22,11 @@ impl Address {
         self.deferred = Some(Deferred::Probe);
     }
 
+    /// Has an owner repeat its announcements, because some neighbours may have heard another node's.
+    pub(in crate::core) fn contest(&mut self, now: Duration) {
+        self.contested = now;
+    }
+
     /// Announces and defends an address that the node has owned since `since`.
     pub(super) fn announce(&mut self, since: Duration, is_alone: bool, context: &Context<'_>, actions: &mut Actions) {
         let now = context.now;
@@ -35,7 +40,8 @@ impl Address {
         let is_challenged = self
             .conflict
             .is_some_and(|conflict| Some(conflict.last) > self.announced);
-        let is_repeating = self.announced < Some(since + OLD_LEASE) && !is_within(self.announced, pause, now);
+        let is_repeating =
+            self.announced < Some(since.max(self.contested) + OLD_LEASE) && !is_within(self.announced, pause, now);
         if is_repeating || (is_challenged && !is_within(self.announced, context.interval, now)) {
             self.deferred = Some(Deferred::Announcement);
             if self.announced.is_none() {
