@@ -72,6 +72,7 @@ const MAY_SEE: [(&str, &[&str]); 40] = [
             "config",
             "dataplane",
             "forwarding",
+            "netlink",
             "resources",
             "vip",
         ],

@@ -359,7 +359,8 @@ fn systemd_is_notified_of_every_state() {
     });
     let expect = |wanted: &str| {
         let mut all = std::iter::from_fn(|| states.recv_timeout(wait::DEADLINE).ok());
-        let state = all.find(|state| state != "WATCHDOG=1" || wanted == "WATCHDOG=1");
+        let state =
+            all.find(|state| !state.starts_with("STATUS=") && (state != "WATCHDOG=1" || wanted == "WATCHDOG=1"));
         assert!(
             state.as_ref().is_some_and(|state| state.starts_with(wanted)),
             "expected {wanted}, got {state:?}"

@@ -53,7 +53,10 @@ fn systemd_is_notified_once_connections_are_accepted() {
         ..Launch::default()
     });
     let mut state = [0; 256];
-    let length = systemd.recv(&mut state).expect("a notification");
+    let mut length = 0;
+    while length == 0 || state.starts_with(b"STATUS=") {
+        length = systemd.recv(&mut state).expect("a notification");
+    }
     assert!(state[..length].starts_with(b"READY=1"), "{}", node.tail());
     assert_eq!(ask(&cluster, &endpoint), served());
 }

@@ -511,6 +511,29 @@ fn skip_unhealthy(pool: &Pool, hash: u64, first: Selection, shared: &Shared, now
     }
 }
 
+/// Skips the endpoints that are ejected for this client alone.
+pub(crate) fn skip_ejected(
+    listener: &ListenerState,
+    (client, hash): (std::net::IpAddr, u64),
+    first: Selection,
+    shared: &Shared,
+    now: Micros,
+) -> Selection {
+    let Some(pool) = listener.pool() else { return first };
+    let ejections = shared.ejections.of_clients.in_pool(&pool.id, now);
+    let is_ejected = |entry| {
+        pool.address(entry)
+            .is_some_and(|endpoint| ejections.contains(&(client, endpoint)))
+    };
+    if ejections.is_empty() || !is_ejected(first.attempt.entry) {
+        return first;
+    }
+    let avoided = avoided(pool, shared, now);
+    let is_skipped = |entry| is_ejected(entry) || avoided.as_ref().is_some_and(|avoided| avoided(entry));
+    let attempt = selection::avoiding(pool, hash, first.attempt, is_skipped);
+    Selection { attempt, ..first }
+}
+
 /// A predicate for pool entries that fail this node's active or passive checks; `None` if there are none.
 pub(crate) fn avoided(pool: &Pool, shared: &Shared, now: Micros) -> Option<impl Fn(u16) -> bool> {
     let avoided = shared.avoided.load();

@@ -10,6 +10,7 @@
 mod completions;
 mod driver;
 mod errors;
+mod eviction;
 mod lifecycle;
 mod limits;
 mod listener_socket;

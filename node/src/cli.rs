@@ -45,6 +45,10 @@ impl Binary for Node {
         logging::end();
     }
 
+    fn restore_host(&self) -> std::io::Result<()> {
+        guideway_forwarding::restore_host()
+    }
+
     fn has_dashboard(&self) -> bool {
         guideway_api::has_dashboard()
     }

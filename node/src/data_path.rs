@@ -7,6 +7,7 @@ pub(crate) mod own_addresses;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 pub(crate) use self::acme::{ChallengeState, ChallengeStates};
 use self::forwarding::Forwarding;
 pub(crate) use self::leases::LeasePublisher;
+use crate::system::old_processes::AllSessions;
 use guideway_system::text::duration;
 
 /// Concurrent blocking calls on the data plane; further calls wait.
@@ -44,6 +46,7 @@ type RelayRequest = (NodeId, oneshot::Sender<Option<Offer>>);
 #[derive(Clone)]
 pub(crate) struct DataPath {
     node: NodeId,
+    data_dir: Arc<Path>,
     applied: watch::Receiver<Applied>,
     plan: CurrentPlan,
     /// `None` after [`DataPath::release_data_plane`].
@@ -83,12 +86,14 @@ impl CurrentPlan {
 impl DataPath {
     pub(crate) fn new(
         consensus: &Consensus,
+        data_dir: &Path,
         plan: CurrentPlan,
         data_plane: Arc<DataPlane>,
         forwarding: Arc<Forwarding>,
     ) -> DataPath {
         DataPath {
             node: consensus.node_id(),
+            data_dir: data_dir.into(),
             applied: consensus.watch(),
             plan,
             cluster_limits: data_plane.cluster_limits(),
@@ -278,6 +283,24 @@ impl DataPath {
             tracing::error!(%error, "session operation failed");
             None
         })
+    }
+
+    /// The data plane's sessions, together with those that upgrades have left in old processes.
+    pub(crate) fn all_sessions<'a>(&'a self, data_plane: &'a DataPlane) -> AllSessions<'a> {
+        AllSessions {
+            data_dir: &self.data_dir,
+            data_plane,
+        }
+    }
+
+    /// [`DataPath::block_on_sessions`] for [`DataPath::all_sessions`].
+    pub(crate) async fn block_on_all_sessions<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(AllSessions<'_>) -> T + Send + 'static,
+    ) -> Option<T> {
+        let own = self.clone();
+        self.block_on_sessions(move |data_plane| work(own.all_sessions(data_plane)))
+            .await
     }
 
     /// The problems of forwarding and of leases, each as a reason and a message.

@@ -340,7 +340,7 @@ pub trait ExternalSessions: Send + Sync {
 }
 
 /// A connection that a listing has shown as answered and idle.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct IdleSession {
     /// Its ID.
     pub id: LocalSessionId,

@@ -1,6 +1,7 @@
 /* Admission control for new flows: source ACLs, connection limits and rate limits. */
 #pragma once
 #include "bans.h"
+#include "eviction.h"
 #include "selection.h"
 #include "tracking.h"
 
@@ -67,21 +68,26 @@ GLOBAL int exceeds_rate(u32 kind, u64 interval_ns, u64 burst_ns)
 	return 1;
 }
 
-/* Returns 0, or the counter that says why the client is refused. Another CPU may yet take the last place; `take_limits` decides that.
- * Without `is_new_flow`, only the client's address is checked. */
-GLOBAL int admit(u32 is_new_flow)
+/* Returns 0, or the counter that says why the client's address is refused. */
+GLOBAL int admit_client(void)
+{
+	SCRATCH(PACKET, ACL_DENIED);
+	if (is_banned(s))
+		return BANNED;
+	return is_admitted(s) ? 0 : ACL_DENIED;
+}
+
+/* The same for a new flow. Another CPU may yet take the last place; `take_limits` decides that. */
+GLOBAL int admit_flow(void)
 {
 	SCRATCH(PACKET, ACL_DENIED);
 	const struct listener *listener = &s->listener;
-	if (is_banned(s))
-		return BANNED;
-	if (!is_admitted(s))
-		return ACL_DENIED;
-	if (!is_new_flow)
-		return 0;
+	int refusal = admit_client();
+	if (refusal)
+		return refusal;
 #pragma unroll
 	for (u32 kind = OF_LISTENER; kind <= OF_CLIENT; kind++)
-		if (listener->limits[kind] && is_at_limit(kind, listener->limits[kind]))
+		if (listener->limits[kind] && is_at_limit(kind, listener->limits[kind]) && !make_room(kind))
 			return CONNECTION_LIMIT;
 	if (listener->client_rate.interval_ns && exceeds_rate(OF_CLIENT, listener->client_rate.interval_ns, listener->client_rate.burst_ns))
 		return RATE_LIMITED;

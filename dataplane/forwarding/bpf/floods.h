@@ -16,7 +16,7 @@ GLOBAL int apply_shares(struct __sk_buff *skb, int old)
 		return shortage & NO_SLOT ? TABLE_FULL : 0;
 	if (!shortage)
 		return 0;
-	int refusal = admit(0);
+	int refusal = admit_client();
 	if (refusal)
 		return refusal;
 	/* Reporting every packet would crowd out the events of other listeners, and the answers to probes. */
@@ -48,7 +48,7 @@ GLOBAL int is_due_cookie(struct __sk_buff *skb)
 	if (!allowance || !(allowance->flags & UNDER_PRESSURE))
 		return 0;
 	s->mapping.client.source = s->packet.tuple.source;
-	if (admit(0))
+	if (admit_client())
 		return 0;
 	if (note_attempt(s->listener.id))
 		report(skb, EVENT_FLOOD, s->listener.id);
@@ -62,7 +62,7 @@ GLOBAL int forward_stateless(struct __sk_buff *skb, u32 is_new_flow)
 	const struct config *c = &config;
 	s->mapping.client = s->packet.tuple;
 	s->mapping.client_prefix = s->listener.client_prefix;
-	int refusal = admit(is_new_flow);
+	int refusal = is_new_flow ? admit_flow() : admit_client();
 	if (refusal)
 		return drop(refusal);
 	if (!load_header(s, s->listener.table))

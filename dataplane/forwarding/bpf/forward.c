@@ -3,6 +3,7 @@
  * User space calls `control`, `inject`, `probe` and `retransmit` with BPF_PROG_TEST_RUN. scripts/bpf.sh builds the object.
  *
  * Lookup order: flow table, local socket, second chance, then drop (forwarded listener) or the host's stack (proxied listener). */
+#include "allocators.h"
 #include "fast_path.h"
 #include "firewall.h"
 #include "held_fragments.h"
@@ -55,6 +56,10 @@ GLOBAL int forward_unknown(struct __sk_buff *skb)
 	struct floating *address = map_lookup(&addresses, &p->tuple.destination);
 	if (!address || is_firewall_probe(&p->tuple.source))
 		return TC_ACT_UNSPEC;
+	if (skb->ifindex != address->ifindex && is_from_guest(skb))
+		return has_connection(skb) ? deliver(skb, address->flags) : TC_ACT_UNSPEC;
+	if (c->flags & SHARES_SOURCES && find_allocator(skb))
+		return pass_to_allocator(skb);
 	if (p->tcp_flags > TCP_SYN)
 		follow_sample(skb);
 	if (c->flags & HAS_HANDOVERS && p->tcp_flags != TCP_SYN && address->flags & (HANDS_OVER | SOURCE) && has_connection(skb)) {
@@ -89,6 +94,9 @@ GLOBAL int forward_unknown(struct __sk_buff *skb)
 	volatile u64 may_pass_on = address->candidates && p->ttl > 1;
 	if (address->flags & HAS_LOST)
 		report_stray(skb, may_pass_on);
+	/* It may belong to a connection of a node that is about to resume. */
+	if (!may_pass_on && address->flags & HAS_PAUSED && !is_forwarded && !has_connection(skb))
+		return drop(NO_MAPPING);
 	/* It may be an endpoint's reply whose record is late, and the host's stack would reset it. */
 	if (!is_forwarded && !may_pass_on && address->nat_ports.count && !socket_state(skb))
 		return drop(NO_MAPPING);

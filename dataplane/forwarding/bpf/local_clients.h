@@ -46,6 +46,20 @@ GLOBAL int take_looped(struct __sk_buff *skb)
 	return action == TC_ACT_UNSPEC && is_for_ingress(skb) ? redirect_request(skb) : action;
 }
 
+/* Whether `scratch.packet`, which has no flow, comes from one of the host's containers or virtual machines. Only this host can reach those,
+ * so it must route and masquerade the packet, or pass it to its proxy. */
+GLOBAL int is_from_guest(struct __sk_buff *skb)
+{
+	SCRATCH(PACKET, 0);
+	u64 ifindex = skb->ifindex;
+	if (!map_lookup(&guest_interfaces, &ifindex))
+		return 0;
+	const struct floating *address = map_lookup(&addresses, &s->packet.tuple.destination);
+	if (!address || !(address->flags & HELD))
+		return 1;
+	return !(load_listener(s, &s->packet.tuple) && s->listener.flags & KERNEL_ONLY);
+}
+
 /* Whether `scratch.packet` is from or for a local client, and has a source address of the host. It may be a reply that has come by another
  * node or by DirectReturn, or a second chance. */
 GLOBAL int is_local_martian(struct __sk_buff *skb)

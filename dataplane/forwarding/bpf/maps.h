@@ -56,6 +56,8 @@ enum flow_flag {
 	STRAY_SYN = 1 << 27,
 	SECOND_STRAY_SYN = 1 << 28,
 	GAP = 1 << 29,
+	/* That flag matters only to TCP. */
+	EVICTED = GAP,
 	UNREPLICATED = 1 << 30,
 };
 
@@ -94,7 +96,9 @@ struct port_span {
 };
 
 enum listener_flag { SAME_PORT = 1, DROP_REFUSED = 2, HAS_PINS = 4, HAS_PROXIED = 8, ANY_PORT = 16, UNBOUND = 32, PRESERVES_CLIENT = 64 };
-enum { HAS_ACTIVE_CHECK = 128, KERNEL_ONLY = 256, WAITS_AT_LIMIT = 1024 };
+enum { HAS_ACTIVE_CHECK = 128, KERNEL_ONLY = 256, WAITS_AT_LIMIT = 1024, HAS_CLIENT_EJECTIONS = 2048, EVICTS_FLOWS = 512 };
+/* Shifted left by `enum scope_kind`. */
+enum { EVICTS_AT_LIMIT = 4096 };
 enum algorithm { MAGLEV, ROUND_ROBIN, LEAST_CONNECTIONS };
 
 struct listener {
@@ -170,12 +174,13 @@ struct hop {
 };
 
 enum address_flag { FORWARDED = 1, SOURCE = 2, LOCAL = 4, HOME = 8, EXCLUSIVE = 16, HELD = 64, HANDS_OVER = 128 };
-enum { HAS_UNDECIDED = 256, HAS_LOST = 512 };
+enum { HAS_UNDECIDED = 256, HAS_LOST = 512, HAS_PAUSED = 1024 };
 
 struct floating {
 	u32 flags, ifindex, candidates;
 	struct hop second_chance;
 	struct port_span nat_ports;
+	u32 home_rank;
 };
 
 enum { MAX_SOURCES = 64, SOURCE_LISTS = 256, MAX_PEERS = 15, WINDOW = 1024, CURSORS = 4096, MAX_TABLES = 16384, MAX_ROUTES = 16384 };
@@ -217,7 +222,7 @@ struct config {
 	u32 node, peers, max_half_open, min_mtu;
 	be16 port;
 	u16 max_tries;
-	u32 flags, first_turn, padding, default_ifindex[2];
+	u32 flags, first_turn, rank, default_ifindex[2];
 	struct port_span home_ports, borrowed_ports;
 	u64 trace_until;
 	u8 address_filter[256];
@@ -347,6 +352,10 @@ MAP(counters, MAP_PERCPU_ARRAY, u32, u64, COUNTERS, 0);
 MAP(addresses, MAP_HASH, union address, struct floating, 2048, BPF_F_NO_PREALLOC);
 /* The addresses of the host itself, without floating ones. */
 MAP(own_addresses, MAP_HASH, union address, u8, 4096, BPF_F_NO_PREALLOC);
+/* The interfaces toward the host's own containers and virtual machines (src/engine/guests.rs). */
+MAP(guest_interfaces, MAP_HASH, u32, u8, 4096, BPF_F_NO_PREALLOC);
+/* The ways to the other nodes, at twice their rank for IPv4, and one more for IPv6 (allocators.h). */
+MAP(ranked_peers, MAP_HASH, u32, struct hop, 2 * (MAX_PEERS + 1), BPF_F_NO_PREALLOC);
 MAP(hops, MAP_HASH, union address, struct hop, 65536, BPF_F_NO_PREALLOC);
 MAP(mtus, MAP_HASH, u32, u32, 4096, BPF_F_NO_PREALLOC);
 MAP(routes, MAP_LPM_TRIE, struct route_key, u32, MAX_ROUTES, BPF_F_NO_PREALLOC);

@@ -51,7 +51,7 @@ GLOBAL int create(struct __sk_buff *skb, int old, u32 tries)
 	s->is_quiet = 0;
 	if (s->cookie_flags)
 		set_cookie(&s->mapping, s->cookie, s->cookie_flags);
-	int refusal = s->is_retry ? 0 : apply_shares(skb, old) ?: admit(1);
+	int refusal = s->is_retry ? 0 : apply_shares(skb, old) ?: admit_flow();
 	if (!refusal)
 		refusal = require_writer(select_endpoint(s));
 	if (!refusal && s->mapping.mode == MODE_NAT)

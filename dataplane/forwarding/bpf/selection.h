@@ -7,6 +7,7 @@
 /* Rows that a redispatch walks before it follows the endpoints' fallback chain, and how far it follows that. */
 enum { WALKED_ROWS = 64, FALLBACKS = 16, COMPARED_ENDPOINTS = 64, SEARCH_STEPS = 21, CLIENT_IP_KEY = 0x80, PROXIED_KEY = 0xff };
 
+enum { EJECTED_KEY = 0xfd };
 #define NO_STANDBY 0xffffffff
 
 INLINE const union chunk *chunk(u32 table, u32 index)
@@ -128,12 +129,23 @@ INLINE u64 endpoint_count(struct scratch *s)
 	return value && *value > 0 ? *value : 0;
 }
 
-/* Uses `scratch.entry` unless it is the endpoint that just failed, or is at its connection limit. */
+/* Whether the client of `scratch.mapping` avoids its endpoint, because that has not answered it. */
+INLINE int is_ejected_for_client(struct scratch *s)
+{
+	s->wanted = (struct tuple){ .source_port = s->listener.route, .destination_port = s->entry.port, .protocol = EJECTED_KEY };
+	s->wanted.source = s->mapping.client.source;
+	s->wanted.destination = s->entry.address;
+	return map_lookup(&pins, &s->wanted) != NULL;
+}
+
+/* Uses `scratch.entry` unless it is the endpoint that just failed, is ejected for the client, or is at its connection limit. */
 GLOBAL int try_entry(void)
 {
 	SCRATCH(PACKET, 0);
 	use_entry(s);
 	if (s->is_retry && same_address(&s->entry.address, &s->failed) && s->mapping.reply.source_port == s->failed_port)
+		return 0;
+	if (s->listener.flags & HAS_CLIENT_EJECTIONS && is_ejected_for_client(s))
 		return 0;
 	if (s->entry.limit && endpoint_count(s) >= s->entry.limit) {
 		s->full = s->entry.flags;

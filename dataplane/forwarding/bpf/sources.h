@@ -1,29 +1,11 @@
 /* Allocates the source address and port of a NAT flow. All of a client's flows get one address (RFC 4787, REQ-2). */
 #pragma once
-#include "tracking.h"
+#include "eviction.h"
 
 enum { FIRST_PORT = 1024, PORTS = 65536 - FIRST_PORT, PORTS_IN_ORDER = 4, PORT_TRIES = 64, RESERVE_TRIES = 16 };
 enum port_choice { IN_ORDER, AT_RANDOM, FROM_RESERVE };
 
-/* How long a finished flow must be idle before its port is reclaimed. */
-#define RECLAIM_IDLE_NS 1000000000ULL
-
-/* Keeps a finished flow in `scratch.reclaimable` if it has been idle for the longest. Only its carrier knows that time. */
-GLOBAL int compare_idle(u32 slot)
-{
-	SCRATCH(PACKET, 0);
-	const struct flow *f = element(&flows, slot);
-	if (!f || f->carrier != config.node || f->listener != s->listener.id || !is_finished(f->flags))
-		return 0;
-	u64 since = f->seen + RECLAIM_IDLE_NS;
-	if (since < s->reclaimable_since) {
-		s->reclaimable_since = since;
-		s->reclaimable = slot;
-	}
-	return 0;
-}
-
-/* Ends the linger of the flow in `scratch.reclaimable`, and gives its source to `scratch.mapping`. Returns 0 if there is none. */
+/* Evicts the flow in `scratch.reclaimable`, and gives its source to `scratch.mapping`. Returns 0 if there is none. */
 GLOBAL int reclaim_port(void)
 {
 	SCRATCH(PACKET, 0);
@@ -32,9 +14,8 @@ GLOBAL int reclaim_port(void)
 		return 0;
 	s->mapping.reply.destination = f->mapping.reply.destination;
 	s->mapping.reply.destination_port = f->mapping.reply.destination_port;
-	unlink_flow(PACKET, s->reclaimable);
 	count(PORTS_RECLAIMED);
-	return 1;
+	return evict(s);
 }
 
 /* Tries one of `scratch.ports` on the source address of `scratch.mapping`. A cursor for each endpoint and address hands them out in turn,
@@ -88,6 +69,7 @@ GLOBAL int use_own_source(u32 choice)
 	return 1;
 }
 
+/* A UDP flow that has not ended keeps its port here, because another address may have a free one. */
 GLOBAL int allocate_port(void)
 {
 	SCRATCH(PACKET, 0);
@@ -97,7 +79,8 @@ GLOBAL int allocate_port(void)
 	for (int attempt = 0; attempt < PORT_TRIES; attempt++)
 		if (try_port(attempt < PORTS_IN_ORDER ? IN_ORDER : attempt < PORT_TRIES - RESERVE_TRIES ? AT_RANDOM : FROM_RESERVE))
 			return 1;
-	return reclaim_port();
+	const struct flow *oldest = element(&flows, s->reclaimable);
+	return oldest && is_finished(oldest->flags) ? reclaim_port() : 0;
 }
 
 /* Sets `scratch.ports` for the address that the client's affinity entry has left in `scratch.mapping`, which may be another node's.
@@ -136,7 +119,7 @@ GLOBAL int allocate_source(void)
 	if (coarse_now_ns() > c->lease_until)
 		return NO_SOURCE;
 	if (use_listener_address())
-		return allocate_port() ? 0 : PORTS_EXHAUSTED;
+		return allocate_port() || reclaim_port() ? 0 : PORTS_EXHAUSTED;
 	if (s->mapping.why == WHY_AFFINITY && keep_source() && allocate_port())
 		return 0;
 	s->ports = (struct port_span){ FIRST_PORT, PORTS };
@@ -153,5 +136,5 @@ GLOBAL int allocate_source(void)
 	for (int attempt = 0; attempt < PORT_TRIES / 4; attempt++)
 		if (use_own_source(random_u32()) && try_port(attempt % 4 == 3 ? FROM_RESERVE : AT_RANDOM))
 			return 0;
-	return PORTS_EXHAUSTED;
+	return reclaim_port() ? 0 : PORTS_EXHAUSTED;
 }

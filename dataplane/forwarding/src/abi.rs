@@ -257,6 +257,8 @@ shared! {
         second_chance: Hop,
         /// The ports that this node allocates, if the address is the NAT source of its own listeners.
         nat_ports: PortSpan,
+        /// The rank of the node to which a source address belongs.
+        home_rank: u32,
     }
 
     /// The source addresses of one family from which this node may allocate ports.
@@ -318,7 +320,8 @@ shared! {
         flags: u32,
         /// Where the cursors of NAT ports begin, so that a restarted node does not reuse its last ports first.
         first_turn: u32,
-        padding: u32,
+        /// This node's place among the members, which selects its share of NAT ports.
+        rank: u32,
         /// The interfaces of the IPv4 and IPv6 default routes, through which replies need no route lookup.
         default_ifindex: [u32; 2],
         /// The ports for clients with affinity: on this node's source addresses, and on those of other nodes.
@@ -459,6 +462,8 @@ pub(crate) const TCP_SYN: u32 = 2;
 pub(crate) const TCP_RST: u32 = 4;
 /// The protocol byte of the keys of UDP flows that stay with the proxy.
 pub(crate) const PROXIED_KEY: u8 = 0xff;
+/// The same for an endpoint that one client avoids.
+pub(crate) const EJECTED_KEY: u8 = 0xfd;
 /// The kind of a key in `listeners` whose SYNs wait for the decision of mode Auto.
 pub(crate) const UNDECIDED_KEY: u8 = 0xfe;
 /// The entries of the map `sources`.
@@ -512,6 +517,8 @@ pub(crate) mod flag {
     pub(crate) const SECOND_STRAY_SYN: u32 = 1 << 28;
     /// The client's sequence number follows the endpoint's acknowledgements, because a segment has arrived out of order.
     pub(crate) const GAP: u32 = 1 << 29;
+    /// A UDP flow has made room for a new one. Only TCP uses the same bit as [`GAP`].
+    pub(crate) const EVICTED: u32 = GAP;
     /// It was created under pressure, and the peers hear of it only once its client has proved real.
     pub(crate) const UNREPLICATED: u32 = 1 << 30;
 }
@@ -556,6 +563,12 @@ pub(crate) mod listener_flag {
     pub(crate) const KERNEL_ONLY: u32 = 256;
     /// The listener's limit is an accept limit: a SYN beyond it is dropped, and the client repeats it.
     pub(crate) const WAITS_AT_LIMIT: u32 = 1024;
+    /// Its idle UDP flows give way to new ones when the NAT ports run out, and at the limits that allow it.
+    pub(crate) const EVICTS_FLOWS: u32 = 512;
+    /// Some client avoids an endpoint that does not answer it.
+    pub(crate) const HAS_CLIENT_EJECTIONS: u32 = 2048;
+    /// At the listener's limit an idle UDP flow makes room. Shifted left by two, the same for the limit of each client.
+    pub(crate) const EVICTS_AT_LIMIT: u32 = 4096;
 }
 
 pub(crate) mod config_flag {
@@ -601,6 +614,8 @@ pub(crate) mod address_flag {
     pub(crate) const HAS_UNDECIDED: u32 = 256;
     /// A lost node had proxied connections on it.
     pub(crate) const HAS_LOST: u32 = 512;
+    /// A peer that may have connections on it may be paused.
+    pub(crate) const HAS_PAUSED: u32 = 1024;
 }
 
 /// The kinds and host flags of the map `return_paths`, and the ports of its probes (`bpf/transparent.h`).

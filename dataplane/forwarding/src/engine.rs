@@ -9,6 +9,7 @@ mod events;
 mod findings;
 mod floods;
 mod flow_table;
+mod guests;
 mod idle;
 mod keys;
 mod leases;
@@ -35,6 +36,7 @@ mod stream_source;
 mod syn_samples;
 mod tickles;
 mod traces;
+mod transfers;
 mod transparent;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,7 +49,7 @@ use guideway_plan::NodeId;
 use guideway_plan::ban::BanTable;
 use guideway_plan::lease::WriterLeases;
 use guideway_plan::node::SocketKey;
-use guideway_plan::pin::Pins;
+use guideway_plan::pin::{Pins, PoolNumber};
 use guideway_plan::plan::{ListenerName, PoolId};
 use rustix::time::{ClockId, clock_gettime};
 
@@ -62,13 +64,13 @@ use self::peer_probes::PeerProbes;
 use self::peers::Peer;
 use self::program::Program;
 pub(crate) use self::proxy_sources::ProxySources;
+pub use self::refusals::LoginPaths;
 pub(crate) use self::routes::Routes;
 use self::running::Running;
 use self::second_chance::Announcers;
 pub(crate) use self::services::{AutoKey, Services};
 use self::tickles::Tickles;
 use crate::connections::SharedList;
-use crate::host::probe_route;
 use crate::kernel::{Attachments, Kernel, LoadError, Slots};
 use crate::lifetime::SECOND;
 use crate::metrics::Metrics;
@@ -80,12 +82,16 @@ use crate::settings::{Cluster, Config};
 pub(crate) struct Inputs {
     pub(crate) config: Config,
     pub(crate) cluster: Cluster,
+    /// Whether the node has set `cluster`.
+    has_cluster: bool,
     /// `None` before the first plan.
     pub(crate) services: Option<Services>,
     pub(crate) pins: Arc<Pins>,
     pub(crate) bans: Arc<BanTable>,
     writer_leases: Arc<WriterLeases>,
     pub(crate) avoided: BTreeSet<(PoolId, SocketAddr)>,
+    /// The endpoints that single clients avoid, each after its pool and that client.
+    pub(crate) client_ejections: BTreeSet<(PoolNumber, IpAddr, SocketAddr)>,
     /// UDP flows that stay with the proxy, by listener and client.
     pub(crate) proxied: BTreeSet<(Arc<ListenerName>, SocketAddr)>,
     /// The addresses that this node holds, or has held and may have proxied connections on.
@@ -172,11 +178,13 @@ impl Engine {
             inputs: Inputs {
                 config,
                 cluster: Cluster::default(),
+                has_cluster: false,
                 services: None,
                 pins: Arc::default(),
                 bans: Arc::default(),
                 writer_leases: Arc::default(),
                 avoided: BTreeSet::new(),
+                client_ejections: BTreeSet::new(),
                 proxied: BTreeSet::new(),
                 local: BTreeSet::new(),
                 announcers: Announcers::default(),
@@ -214,6 +222,7 @@ impl Engine {
 
     pub(crate) fn set_cluster(&mut self, cluster: Cluster) {
         let inputs = &mut self.inputs;
+        inputs.has_cluster = true;
         if inputs.cluster == cluster {
             return;
         }
@@ -347,6 +356,7 @@ impl Engine {
         running.program.choose_sources(&self.inputs);
         running.program(&self.inputs)?;
         if let Some(inherited) = &self.inherited {
+            running.flows.stream.readers.was_copied = true;
             running
                 .import
                 .import_all(&mut running.flows, &mut running.program, inherited);
@@ -475,15 +485,11 @@ impl Engine {
     pub(crate) fn stop(&mut self) {
         (self.inputs.services, self.inputs.readmit) = (None, None);
         self.proxy_sources.store(None);
-        if let Some(mut running) = self.running.take().filter(|_| !self.is_standing_by) {
-            running.attachments.detach();
-            let Routes { netlink, host, .. } = &running.program.routes;
-            probe_route::remove(netlink, host.interfaces.keys().copied());
-            running.program.local_delivery.remove(&running.program.routes.netlink);
-            running
-                .return_paths
-                .delivery
-                .set(&running.program.routes.netlink, BTreeSet::new());
+        if let Some(running) = self.running.take().filter(|_| !self.is_standing_by) {
+            running.attachments.detach_tcx();
+            if let Err(error) = crate::restore_host() {
+                tracing::warn!(%error, "failed to remove the tc filters and routing rules");
+            }
         }
     }
 }

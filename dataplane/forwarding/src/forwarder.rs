@@ -20,7 +20,7 @@ use guideway_plan::ban::BanTable;
 use guideway_plan::diagnosis::{Finding, Subject};
 use guideway_plan::lease::WriterLeases;
 use guideway_plan::node::{Protocol, SocketKey};
-use guideway_plan::pin::Pins;
+use guideway_plan::pin::{Pins, PoolNumber};
 use guideway_plan::plan::{ListenerName, PlanFilter, PoolId};
 use guideway_plan::session::{LocalSessionId, SessionDetail, SessionRow};
 use guideway_plan::{NodeId, Plan};
@@ -28,7 +28,7 @@ use rustix::event::{EventfdFlags, eventfd};
 
 pub use self::preload::PreloadedProgram;
 use crate::connections::SharedList;
-use crate::engine::{Engine, ProxySources, Services, now};
+use crate::engine::{Engine, LoginPaths, ProxySources, Services, now};
 use crate::kernel::{LoadError, Slots, TestRun};
 use crate::problem::{HostProblem, ProbeResults};
 use crate::session::{Observer, Reason};
@@ -210,6 +210,13 @@ impl Forwarder {
         engine.inputs.avoided = endpoints;
     }
 
+    /// Replaces the endpoints that get no new UDP flow of one client, each after its pool and that client.
+    pub fn set_client_ejections(&self, ejections: BTreeSet<(PoolNumber, IpAddr, SocketAddr)>) {
+        let mut engine = self.shared.engine();
+        engine.is_stale |= engine.inputs.client_ejections != ejections;
+        engine.inputs.client_ejections = ejections;
+    }
+
     /// Replaces the UDP flows, by listener and client, that stay with the proxy although their listener is forwarded.
     pub fn set_proxied_flows(&self, flows: BTreeSet<(Arc<ListenerName>, SocketAddr)>) {
         let mut engine = self.shared.engine();
@@ -231,12 +238,12 @@ impl Forwarder {
         self.shared.engine().inputs.kernel_only = sockets;
     }
 
-    /// The MySQL endpoints of NAT and Auto routes, each with a source address of this node and a port that no flow uses.
-    pub fn mysql_paths(&self) -> BTreeMap<(SocketAddr, IpAddr), u16> {
-        self.shared.engine().mysql_paths()
+    /// The logins that show whether the database endpoints of NAT and Auto routes admit this node's source addresses.
+    pub fn login_paths(&self) -> LoginPaths {
+        self.shared.engine().login_paths()
     }
 
-    /// Replaces the endpoints whose server refuses a NAT source address, with that address and the server's message.
+    /// Replaces the endpoints whose server refuses a NAT source address, with that address, and the server's message and the remedy.
     pub fn set_refusals(&self, refusals: BTreeMap<SocketAddr, (IpAddr, String)>) {
         self.shared.engine().inputs.refusals = refusals;
     }
@@ -335,9 +342,20 @@ impl Forwarder {
         self.shared.engine().running.is_some()
     }
 
-    /// Whether the node may take addresses: it has a plan, and the flows of the live peers that it can reach.
+    /// The live peers whose flows are still arriving; `None` before the first plan and the first [`Forwarder::set_cluster`].
+    pub fn awaited_peers(&self) -> Option<Vec<NodeId>> {
+        self.shared.engine().awaited_peers()
+    }
+
+    /// Whether the node may take addresses: it waits for no peer's flows.
     pub fn is_ready(&self) -> bool {
-        self.shared.engine().is_ready()
+        self.awaited_peers().is_some_and(|peers| peers.is_empty())
+    }
+
+    /// Whether a node that has been stopping for this long has flows that a peer is about to read.
+    pub fn awaits_reader(&self, waited: Duration) -> bool {
+        let waited = i64::try_from(waited.as_nanos()).unwrap_or(i64::MAX);
+        self.shared.engine().awaits_reader(now() - waited)
     }
 
     /// Whether the node has all flows of a peer, so that it may take over that peer's addresses in a planned move.

@@ -13,7 +13,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 pub(crate) use guideway_netlink::LOOPBACK;
 use guideway_netlink::{InterfaceAddress, Link, Netlink, Route, RouteEntry};
 
-pub(crate) use self::delivery::LocalDelivery;
+pub(crate) use self::delivery::{LocalDelivery, remove_routing};
 pub(crate) use self::transparent::{Selector, TransparentDelivery};
 use crate::abi::{Hop, MAX_ROUTES};
 
@@ -23,6 +23,8 @@ pub(crate) struct Interface {
     pub(crate) name: String,
     pub(crate) mtu: u32,
     pub(crate) has_carrier: bool,
+    /// Whether it is of a kind with which hosts attach containers and virtual machines.
+    pub(crate) is_virtual: bool,
     /// Without floating and link-local addresses.
     pub(crate) addresses: Vec<IpAddr>,
 }
@@ -88,6 +90,7 @@ impl Host {
                 name: link.name.clone(),
                 mtu: link.mtu,
                 has_carrier: link.has_carrier,
+                is_virtual: matches!(link.kind.as_deref(), Some("bridge" | "veth" | "tun" | "netkit")),
                 addresses: lasting.map(|own| own.address).collect(),
             };
             let is_used = own().next().is_some() || pool_interfaces.contains(link.name.as_str());

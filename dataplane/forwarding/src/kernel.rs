@@ -25,7 +25,7 @@ use aya::programs::{ProgramError, SchedClassifier, TestRun as _, TestRunOptions}
 use aya::{Ebpf, EbpfError, EbpfLoader, VerifierLogLevel};
 use rustix::thread::{CapabilitySet, capabilities};
 
-pub(crate) use self::attach::Attachments;
+pub(crate) use self::attach::{Attachments, detach_all};
 use self::bans::BanTrie;
 pub(crate) use self::dirty::DirtySlots;
 use self::hops::Hops;
@@ -175,6 +175,8 @@ pub(crate) struct Kernel {
     pub(crate) peers: Array<MapData, abi::Peer>,
     pub(crate) addresses: Mirror<abi::Address, abi::Floating>,
     pub(crate) own_addresses: Mirror<abi::Address, u8>,
+    pub(crate) guest_interfaces: Mirror<u32, u8>,
+    pub(crate) ranked_peers: Mirror<u32, Hop>,
     pub(crate) hops: Hops,
     pub(crate) return_paths: Mirror<abi::Key, abi::Floating>,
     pub(crate) mtus: Mirror<u32, u32>,
@@ -230,6 +232,8 @@ impl Kernel {
             peers: take("peers")?.try_into()?,
             addresses: Mirror::new(take("addresses")?)?,
             own_addresses: Mirror::new(take("own_addresses")?)?,
+            guest_interfaces: Mirror::new(take("guest_interfaces")?)?,
+            ranked_peers: Mirror::new(take("ranked_peers")?)?,
             hops: Hops::new(take("hops")?, take(".data.hops")?)?,
             return_paths: Mirror::new(take("return_paths")?)?,
             mtus: Mirror::new(take("mtus")?)?,

@@ -78,6 +78,7 @@ mod problem;
 mod quic;
 #[cfg(test)]
 mod released;
+mod restore;
 mod samples;
 mod session;
 mod settings;
@@ -87,9 +88,11 @@ pub mod support;
 mod tables;
 mod verdict;
 
+pub use self::engine::LoginPaths;
 pub use self::forwarder::{Forwarder, PreloadedProgram, Pull};
 pub use self::host::interfaces_with_lro;
 pub use self::kernel::{LoadError, Privileges, TestRun, probe};
 pub use self::problem::{HostProblem, ProbeResults};
+pub use self::restore::restore_host;
 pub use self::session::{Event, Failure, MoveCounts, Observer, PinMove, Reason, Report};
 pub use self::settings::{Cluster, Config, FloatingAddress, Member};

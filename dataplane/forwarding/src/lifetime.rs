@@ -175,8 +175,9 @@ pub(crate) fn judge(flow: &Flow, terms: &FlowSettings, situation: &Situation) ->
         return until(flow.seen + silence + patience, Verdict::Forget);
     }
     if let Some(reason) = ending(flow).or(terms.gone) {
-        // A short connection is a session only once its handshake is verified.
-        if awaits_verification(flow) {
+        // A short connection is a session only once its handshake is verified. If it has changed nodes, its first node has yet to report
+        // the bytes that it has counted.
+        if awaits_verification(flow) || (flow.term > 0 && terms.gone.is_none()) {
             return until(flow.created + 2 * REPORT_DELAY, Verdict::Close(reason));
         }
         return Verdict::Close(reason);
@@ -267,6 +268,29 @@ mod tests {
                 ..Situation::default()
             },
         )
+    }
+
+    #[test]
+    fn short_connection_that_has_changed_nodes_waits_for_the_first_nodes_counts() {
+        let verdict = |term, now| {
+            let mut flow = Flow {
+                flags: flag::FIN[FROM_CLIENT] | flag::FIN[FROM_ENDPOINT],
+                term,
+                ..Flow::default()
+            };
+            (flow.mapping.mode, flow.mapping.client.protocol) = (mode::NAT, TCP);
+            let situation = Situation {
+                now,
+                is_carrier: true,
+                ..Situation::default()
+            };
+            judge(&flow, &TERMS, &situation)
+        };
+        let closed = Verdict::Close(Reason::ClientFin);
+        assert_eq!(
+            [verdict(0, 0), verdict(1, 0), verdict(1, 2 * SECOND)],
+            [closed, Verdict::Keep(2 * SECOND), closed]
+        );
     }
 
     #[test]

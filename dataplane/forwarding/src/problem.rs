@@ -23,7 +23,7 @@ pub enum HostProblem {
     ProgramNotLoaded,
     /// The program is loaded, but a filter or a map cannot be written.
     ProgramNotAttached,
-    /// The routing rule or a route for second chances cannot be added, or another rule captures its packets.
+    /// The routing rule or a route for second chances cannot be added, another rule captures its packets, or a switch drops them.
     SecondChanceUnavailable,
     /// A NIC merges received segments into packets that cannot be forwarded.
     LargeReceiveOffload,
@@ -31,6 +31,8 @@ pub enum HostProblem {
     ProgramBypassed,
     /// A peer's replication records do not arrive.
     RecordsLost,
+    /// A live peer's flows do not arrive, and the node has started without them.
+    FlowTransferStalled,
     /// No peer's probes arrive on an interface with floating addresses.
     InterfaceIsolated,
     /// An endpoint answers the node's own address, but not one of its NAT source addresses.
@@ -40,13 +42,14 @@ pub enum HostProblem {
 }
 
 impl HostProblem {
-    pub(crate) const ALL: [HostProblem; 9] = [
+    pub(crate) const ALL: [HostProblem; 10] = [
         HostProblem::ProgramNotLoaded,
         HostProblem::ProgramNotAttached,
         HostProblem::SecondChanceUnavailable,
         HostProblem::LargeReceiveOffload,
         HostProblem::ProgramBypassed,
         HostProblem::RecordsLost,
+        HostProblem::FlowTransferStalled,
         HostProblem::InterfaceIsolated,
         HostProblem::SourceAddressBlocked,
         HostProblem::BgpSessionsDown,
@@ -61,6 +64,7 @@ impl HostProblem {
             HostProblem::LargeReceiveOffload => "LargeReceiveOffload",
             HostProblem::ProgramBypassed => "ProgramBypassed",
             HostProblem::RecordsLost => "RecordsLost",
+            HostProblem::FlowTransferStalled => "FlowTransferStalled",
             HostProblem::InterfaceIsolated => "InterfaceIsolated",
             HostProblem::SourceAddressBlocked => "SourceAddressBlocked",
             HostProblem::BgpSessionsDown => "BgpSessionsDown",

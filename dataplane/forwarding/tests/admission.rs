@@ -11,7 +11,7 @@ use guideway_plan::resource::ForwardingMode;
 
 use crate::bed::frames::{IN, syn, tcp};
 use crate::bed::{DROP, Node, REDIRECT, client, mode, plan, pool, socket, until, vip};
-use crate::floods::exchange_datagrams;
+use crate::floods::{exchange_datagrams, send_one_way};
 use crate::packets::connect;
 
 fn guarded(is_ipv4: bool, guard: GuardSettings) -> Node {
@@ -162,6 +162,20 @@ fn a_flood_that_fills_the_table_evicts_no_connection() {
 }
 
 #[test]
+fn answered_flow_gives_its_port_to_a_new_one() {
+    let node = Node::start(1, 131_072);
+    let pool = pool(true, &[1], mode(ForwardingMode::Nat));
+    node.apply(&plan(socket(true, Protocol::Udp), pool, ClientSettings::default()));
+    for number in 0..70_000 {
+        until("a port", || {
+            (exchange_datagrams(&node, client(true, number), vip(true)) == REDIRECT).then_some(())
+        });
+    }
+    until("the newest flow is listed", || node.session(client(true, 69_999)));
+    assert!(node.sessions().len() <= 65_536 - 1024);
+}
+
+#[test]
 fn exhausted_ports_are_named() {
     let node = Node::start(1, 131_072);
     node.apply(&plan(
@@ -169,7 +183,7 @@ fn exhausted_ports_are_named() {
         pool(true, &[1], mode(ForwardingMode::Nat)),
         ClientSettings::default(),
     ));
-    let send = |number| exchange_datagrams(&node, client(true, number), vip(true));
+    let send = |number| send_one_way(&node, client(true, number), vip(true));
     until("the last port", || {
         (0..70_000)
             .find(|number| send(*number) == DROP)

@@ -41,6 +41,11 @@ pub(crate) fn exchange_datagrams(node: &Node, client: SocketAddr, vip: SocketAdd
     run.action
 }
 
+/// Opens a flow that is assured and has no answer, so that it never gives way to another. Returns the first action.
+pub(crate) fn send_one_way(node: &Node, client: SocketAddr, vip: SocketAddr) -> i32 {
+    [(); 3].map(|()| node.run(&udp((client, vip, IN), b"x")).action)[0]
+}
+
 /// A node with a NAT listener in each of these namespaces, on consecutive ports and with the same endpoint.
 fn shared_node(max_flows: u32, protocol: Protocol, namespaces: &[&str]) -> (Node, Vec<SocketAddr>) {
     let listeners = namespaces.iter().zip(PORT..).map(|(namespace, port)| {
@@ -96,7 +101,7 @@ fn a_namespace_with_many_listeners_leaves_slots_for_another() {
 #[test]
 fn a_listener_leaves_nat_ports_for_another_with_the_same_endpoint() {
     let (node, vips) = shared_node(131_072, Protocol::Udp, &["a", "b"]);
-    let opens = |number, vip| exchange_datagrams(&node, client(true, number), vip) == REDIRECT;
+    let opens = |number, vip| send_one_way(&node, client(true, number), vip) == REDIRECT;
     let taken = (0..66_000).filter(|number| opens(*number, vips[0])).count();
     assert!((50_000..=64_512 / 8 * 7).contains(&taken), "{taken}");
     wait_for_finding(&node, Cause::NatPortsExhausted);
@@ -168,7 +173,11 @@ fn direct_return_forwards_without_state_and_frees_blind_handshakes() {
     assert_eq!(node.forward(&late), late);
     assert_eq!(peer.run(&late).action, DROP);
     let findings = node.forwarder.findings();
-    let detail = findings.values().flatten().find_map(|finding| finding.detail.clone());
+    let flood = findings
+        .values()
+        .flatten()
+        .find(|finding| finding.cause == Cause::Flooded);
+    let detail = flood.and_then(|finding| finding.detail.clone());
     assert!(detail.is_some_and(|detail| detail.contains("top source prefixes: 10.0.")));
     (peer.forwarder).set_flooded(findings.into_keys().map(|subject| subject.listener).collect());
     until("the peer forwards", || {

@@ -65,7 +65,7 @@ fn syn_ack_through_another_node_verifies_the_ack() {
         let path = open(&nodes[0], client);
         until("the replica", || {
             exchange(&nodes);
-            (nodes[1].run(&syn_ack(path)).action == REDIRECT).then_some(())
+            (ends(&nodes[1].run(&syn_ack(path)).frame) == Some((vip(true), client))).then_some(())
         });
         nodes[0].forward(&ack(client, number));
     }
@@ -74,6 +74,34 @@ fn syn_ack_through_another_node_verifies_the_ack() {
         (nodes[0].state(real) == Some(Established)).then_some(())
     });
     assert_eq!(nodes[0].state(blind), Some(Connecting));
+}
+
+#[test]
+fn reply_without_a_flow_goes_to_the_node_of_its_port_twice_at_most() {
+    let nodes = nat_with_bgp();
+    let (source, endpoint) = open(&nodes[0], client(true, 1));
+    // No flow has this port, which is in the same node's share.
+    let other = SocketAddr::new(
+        source.ip(),
+        if source.port() > 20_000 {
+            source.port() - 1
+        } else {
+            source.port() + 1
+        },
+    );
+    let ttl_after = |ttl| {
+        let run = nodes[1].run(&tcp((endpoint, other, ttl), "S", (500, Some(101)), &[]));
+        (run.action == REDIRECT && ends(&run.frame) == Some((endpoint, other))).then(|| run.frame[22])
+    };
+    assert_eq!([IN, 255, 254].map(ttl_after), [Some(254), Some(254), Some(253)]);
+    assert!(
+        ttl_after(3).is_none_or(|ttl| ttl < 3),
+        "a second chance must not start again"
+    );
+    assert!(
+        ttl_after(253).is_none_or(|ttl| ttl < 16),
+        "it is left to the second chances"
+    );
 }
 
 #[test]

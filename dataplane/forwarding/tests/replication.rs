@@ -172,7 +172,14 @@ fn the_stream_repairs_lost_records_and_fills_a_new_node() {
         pool(true, &[1], mode(ForwardingMode::Nat)),
         ClientSettings::default(),
     ));
-    assert!(!joined.forwarder.is_ready());
+    assert_eq!(joined.forwarder.awaited_peers(), Some(vec![NodeId(1)]));
+    let pull = joined.forwarder.pull(NodeId(1)).expect("a request");
+    assert!(
+        joined
+            .forwarder
+            .receive(&pull, first.forwarder.answer(&pull.request).as_deref())
+    );
+    assert!(!joined.forwarder.is_ready(), "it has one part of two");
     joined.pull_from(&first);
     assert!(joined.forwarder.is_ready() && has_all(&joined));
 }

@@ -27,6 +27,6 @@ mod probe;
 mod prober;
 
 pub use credentials::{Credentials, Login};
+pub use probe::Sources;
 pub use probe::parse_responses;
-pub use probe::{Sources, mysql_refusal};
 pub use prober::{Config, Prober};

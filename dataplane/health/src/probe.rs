@@ -11,6 +11,7 @@ mod postgresql;
 mod proxy_header;
 mod quic;
 mod redis;
+pub(crate) mod refusal;
 mod send_expect;
 mod sockets;
 mod steps;
@@ -235,28 +236,6 @@ pub(crate) async fn poll_agent(poll: &CheckTarget, request: &[u8], sockets: &Soc
     reply
         .inspect_err(|failure| tracing::debug!(%failure, "agent check failed"))
         .ok()
-}
-
-/// Logs in to a MySQL server from `source`. Returns the server's message if it refuses that address.
-///
-/// # Errors
-/// The attempt shows neither.
-pub async fn mysql_refusal(source: SocketAddr, target: SocketAddr, limit: Duration) -> io::Result<Option<String>> {
-    /// `ER_HOST_IS_BLOCKED` and `ER_HOST_NOT_PRIVILEGED`
-    const HOST_REFUSED: [u16; 2] = [1129, 1130];
-    let socket = if target.is_ipv4() {
-        TcpSocket::new_v4()
-    } else {
-        TcpSocket::new_v6()
-    }?;
-    socket.set_zero_linger()?;
-    socket.bind(source)?;
-    let mut stream = timeout(limit, socket.connect(target)).await??;
-    match timeout(limit, mysql::attempt_login(&mut stream, target)).await? {
-        Ok(()) => Ok(None),
-        Err(Failure::MySql { code, message, .. }) if HOST_REFUSED.contains(&code) => Ok(Some(message)),
-        Err(failure) => Err(io::Error::other(failure)),
-    }
 }
 
 /// Runs the parsers of HTTP, gRPC, QUIC and agent responses on `bytes`, for fuzzing.

@@ -197,6 +197,24 @@ impl Prober {
         }
     }
 
+    /// Logs in to a database from `source`, outside the schedule. Returns the server's message and the remedy if it refuses that address.
+    ///
+    /// # Errors
+    /// The attempt shows neither.
+    pub async fn refusal(&self, watched: &CheckTarget, source: SocketAddr) -> Result<Option<String>, String> {
+        let credentials = self
+            .inner
+            .credentials_of(&watched.check)
+            .map_err(|_| "its Secret cannot be read")?;
+        Box::pin(probe::refusal::find(
+            watched,
+            source,
+            &self.inner.sockets,
+            &credentials.unwrap_or_default(),
+        ))
+        .await
+    }
+
     /// How many endpoints are probed, each once for each of its checks.
     pub fn targets(&self) -> usize {
         let [targets, _] = self.schedule().stats();

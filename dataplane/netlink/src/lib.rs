@@ -2,6 +2,8 @@
 //! may hold for seconds.
 #![forbid(unsafe_code)]
 
+mod anchor;
+mod clsact;
 mod conntrack;
 mod link;
 mod monitor;
@@ -12,15 +14,18 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
+use netlink_packet_core::{
+    NLM_F_ACK, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NetlinkBuffer, NetlinkMessage, NetlinkPayload,
+};
 use netlink_packet_route::address::{AddressAttribute, AddressMessage};
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteType, RouteVia};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use rustix::net::netlink::SocketAddrNetlink;
 use rustix::net::{RecvFlags, SendFlags, SocketFlags, SocketType};
 
+pub use self::clsact::Filter;
 pub use self::conntrack::forget_connections;
-pub use self::link::{Filter, Link};
+pub use self::link::Link;
 pub use self::monitor::Monitor;
 pub use self::routes::RouteEntry;
 pub use self::sockets::{TcpSocket, abort_looped_connections, is_idle_listener};
@@ -31,9 +36,12 @@ pub const LOOPBACK: u32 = 1;
 /// The lifetime of a floating address on an interface.
 pub const LEASE_SECONDS: u32 = 2;
 
-/// A node leaves this address on a pool's interface that has no IPv4 address of its own, because Linux deletes an interface's IPv4 routes
+/// While a node runs, it keeps this address on a pool's interface that has no IPv4 address of its own, because Linux deletes an interface's IPv4 routes
 /// with its last address. It has the scope `host`, so it is never a source and never answers ARP.
 pub const ANCHOR: Ipv4Addr = Ipv4Addr::new(127, 103, 119, 1);
+
+/// How often a dump is tried while other programs change what it lists.
+const DUMP_TRIES: u32 = 10;
 
 /// The largest datagram that the kernel sends in a dump.
 const RESPONSE_BYTES: usize = 32 * 1024;
@@ -167,21 +175,31 @@ impl Netlink {
         asked.ok().and(found)
     }
 
-    /// Sends a request and reads responses up to its acknowledgement or the end of its dump.
+    /// Sends a request and reads responses up to its acknowledgement or the end of its dump. A dump that a change has interrupted may lack
+    /// entries, so it is repeated, and fails with [`io::ErrorKind::Interrupted`] if that happens every time.
     pub fn request(
         &self,
         request: RouteNetlinkMessage,
         flags: u16,
-        mut take: impl FnMut(RouteNetlinkMessage),
+        take: impl FnMut(RouteNetlinkMessage),
     ) -> io::Result<()> {
-        self.request_while(request, flags, |message| {
-            take(message);
-            true
-        })
+        let mut tries = 0;
+        loop {
+            let mut responses = Vec::new();
+            let result = self.request_while(request.clone(), flags, |message| {
+                responses.push(message);
+                true
+            });
+            tries += 1;
+            match result {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted && tries < DUMP_TRIES => {}
+                result => return result.map(|()| responses.into_iter().for_each(take)),
+            }
+        }
     }
 
-    /// [`Netlink::request`], until `take` returns false. Responses may then be left in the socket.
-    fn request_while(
+    /// [`Netlink::request`], once, and until `take` returns false. Responses may then be left in the socket.
+    pub fn request_while(
         &self,
         request: RouteNetlinkMessage,
         flags: u16,
@@ -193,12 +211,14 @@ impl Netlink {
         let mut buffer = vec![0; message.buffer_len()];
         message.serialize(&mut buffer);
         rustix::net::sendto(&self.0, &buffer, SendFlags::empty(), &SocketAddrNetlink::new(0, 0))?;
-        let mut buffer = vec![0; RESPONSE_BYTES];
+        let (mut buffer, mut is_interrupted) = (vec![0; RESPONSE_BYTES], false);
         loop {
             // The kernel queues each response before the call that causes it returns.
             let (length, _) = rustix::net::recv(&self.0, &mut buffer[..], RecvFlags::DONTWAIT)?;
             let mut rest = &buffer[..length];
             while let Some(length) = rest.first_chunk().map(|length| u32::from_ne_bytes(*length) as usize) {
+                is_interrupted |=
+                    NetlinkBuffer::new_checked(rest).is_ok_and(|message| message.flags() & NLM_F_DUMP_INTR != 0);
                 // A message with attributes that the library does not know is skipped.
                 match NetlinkMessage::<RouteNetlinkMessage>::deserialize(rest).map(|message| message.payload) {
                     Ok(NetlinkPayload::InnerMessage(message)) => {
@@ -207,6 +227,7 @@ impl Netlink {
                         }
                     }
                     Ok(NetlinkPayload::Error(error)) if error.code.is_some() => return Err(error.to_io()),
+                    Ok(NetlinkPayload::Done(_)) if is_interrupted => return Err(io::ErrorKind::Interrupted.into()),
                     Ok(NetlinkPayload::Error(_) | NetlinkPayload::Done(_)) => return Ok(()),
                     Ok(_) | Err(_) => {}
                 }

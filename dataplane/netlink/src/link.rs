@@ -5,7 +5,6 @@ use std::io;
 use netlink_packet_core::NLM_F_DUMP;
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::{LinkAttribute, LinkFlags, LinkInfo, LinkLayerType, LinkMessage};
-use netlink_packet_route::tc::{TcAttribute, TcFilterBpfOption, TcHandle, TcMessage, TcOption};
 
 use crate::Netlink;
 
@@ -66,56 +65,7 @@ impl Link {
     }
 }
 
-/// A tc filter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Filter {
-    /// Lower numbers run first.
-    pub priority: u16,
-    /// The minor number of its handle.
-    pub handle: u16,
-    /// The ID of its BPF program, if it has one.
-    pub program: Option<u32>,
-}
-
-impl Filter {
-    fn parse(message: TcMessage) -> Filter {
-        let options = message.attributes.into_iter().filter_map(|attribute| match attribute {
-            TcAttribute::Options(options) => Some(options),
-            _ => None,
-        });
-        Filter {
-            priority: TcHandle::from(message.header.info).major,
-            handle: message.header.handle.minor,
-            program: options.flatten().find_map(|option| match option {
-                TcOption::Bpf(TcFilterBpfOption::ProgId(id)) => Some(id),
-                _ => None,
-            }),
-        }
-    }
-}
-
 impl Netlink {
-    /// The tc filters at an interface's ingress or egress.
-    pub fn filters(&self, interface: u32, is_egress: bool) -> io::Result<Vec<Filter>> {
-        let mut request = TcMessage::with_index(interface.cast_signed());
-        let minor = if is_egress {
-            TcHandle::MIN_EGRESS
-        } else {
-            TcHandle::MIN_INGRESS
-        };
-        request.header.parent = TcHandle {
-            minor,
-            ..TcHandle::CLSACT
-        };
-        let mut filters = Vec::new();
-        self.request(RouteNetlinkMessage::GetTrafficFilter(request), NLM_F_DUMP, |message| {
-            if let RouteNetlinkMessage::NewTrafficFilter(message) = message {
-                filters.push(Filter::parse(message));
-            }
-        })?;
-        Ok(filters)
-    }
-
     /// All interfaces.
     pub fn links(&self) -> io::Result<Vec<Link>> {
         let mut links = Vec::new();

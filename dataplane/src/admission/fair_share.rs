@@ -17,12 +17,30 @@ use crate::state::Shared;
 use crate::state::descriptors::{PER_FLOW, PER_SESSION};
 
 const FACTOR: u64 = 16;
+/// More than the flows that the workers open in one round.
+const MAX_MARGIN: u64 = 256;
 
 /// Whether a listener's share allows a new session; counts it if not.
 pub(crate) fn admits(listener: &ListenerCounters, shared: &Shared) -> bool {
+    let admits = needed(listener, shared) <= shared.free_descriptors();
+    if !admits {
+        shared.metrics.fair_share_refusals.increment(1);
+    }
+    admits
+}
+
+/// Whether few more sessions would exhaust the listener's share, or the node. A UDP flow must give way before that, because io_uring
+/// closes its socket later.
+pub(crate) fn is_nearly_used(listener: &ListenerCounters, shared: &Shared) -> bool {
+    let margin = (shared.capacity.load(Ordering::Relaxed) / 32).min(MAX_MARGIN);
+    needed(listener, shared) + margin >= shared.free_descriptors()
+}
+
+/// The descriptors that must be free for the listener to grow.
+fn needed(listener: &ListenerCounters, shared: &Shared) -> u64 {
     let shares = &shared.guards.fair_share;
     if !shares.is_enforced.load(Ordering::Relaxed) {
-        return true;
+        return 0;
     }
     let each = match listener.names.socket.protocol {
         Protocol::Tcp => PER_SESSION,
@@ -34,9 +52,5 @@ pub(crate) fn admits(listener: &ListenerCounters, shared: &Shared) -> bool {
         let usage = listener.namespace_usage(shares);
         held = held.midpoint(count(&usage.connections) * PER_SESSION + count(&usage.flows) * PER_FLOW);
     }
-    let admits = held / FACTOR <= shared.free_descriptors();
-    if !admits {
-        shared.metrics.fair_share_refusals.increment(1);
-    }
-    admits
+    held / FACTOR
 }

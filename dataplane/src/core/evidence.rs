@@ -4,7 +4,7 @@
 //! endpoints usually answer. Any reply of the endpoint, to any flow, ends the count. Open flows that fall silent do not count, since
 //! tunnels and media streams do that by themselves.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use crate::core::time::Micros;
@@ -67,12 +67,28 @@ impl Evidence {
 
     /// Whether at least `needed` flows count, from more than one client address.
     pub(crate) fn is_conclusive(&self, needed: u32, expects_replies: bool, now: Micros) -> bool {
-        let counts = |suspect: &&Suspect| {
-            now.since(suspect.since) < MEMORY && (suspect.is_refused || (expects_replies && suspect.is_overdue(now)))
-        };
-        let mut clients = self.0.iter().filter(counts).map(|suspect| suspect.client.ip());
+        let mut clients = self.failed_clients(expects_replies, now);
         let has_enough = clients.clone().count() >= needed as usize;
         has_enough && clients.next().is_some_and(|first| clients.any(|other| other != first))
+    }
+
+    /// The client address of `needed` flows that count. Call it if the evidence is not conclusive.
+    pub(crate) fn lone_client(&self, needed: u32, expects_replies: bool, now: Micros) -> Option<IpAddr> {
+        self.failed_clients(expects_replies, now)
+            .nth((needed as usize).saturating_sub(1))
+    }
+
+    /// Starts that client's count again. One of its flows stays, so that a second client still makes the evidence conclusive.
+    pub(crate) fn keep_newest(&mut self) {
+        self.0.drain(..self.0.len().saturating_sub(1));
+    }
+
+    /// The client address of each flow that counts.
+    fn failed_clients(&self, expects_replies: bool, now: Micros) -> impl Iterator<Item = IpAddr> + Clone {
+        let counts = move |suspect: &&Suspect| {
+            now.since(suspect.since) < MEMORY && (suspect.is_refused || (expects_replies && suspect.is_overdue(now)))
+        };
+        self.0.iter().filter(counts).map(|suspect| suspect.client.ip())
     }
 }
 

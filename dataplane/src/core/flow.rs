@@ -205,6 +205,13 @@ impl Flow {
         self.datagrams[1] == 0 || (self.heard > self.replied && now.since(self.replied) >= Duration::from_secs(1))
     }
 
+    /// The time since its last datagram in either direction; `None` if the endpoint has never answered, or if its idle timeout is
+    /// longer than `default`.
+    pub(crate) fn evictable_for(&self, default: Duration, now: Micros) -> Option<Duration> {
+        (self.datagrams[1] > 0 && self.idle <= Micros(0).after(default))
+            .then(|| now.since(self.heard.max(self.replied)))
+    }
+
     /// Time since the client last sent. An endpoint may continue sending to an entry that its client has left.
     pub fn quiet(&self, now: Micros) -> Duration {
         now.since(self.heard)

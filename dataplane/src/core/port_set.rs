@@ -67,6 +67,11 @@ impl PortSet {
         self.leased == 0
     }
 
+    /// The number of leased ports.
+    pub(crate) fn leased(&self) -> usize {
+        self.leased as usize
+    }
+
     fn port(&self, position: u64) -> u16 {
         self.first + u16::try_from(position).unwrap_or(0)
     }

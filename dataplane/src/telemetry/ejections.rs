@@ -3,6 +3,7 @@
 //! Each endpoint has a [`core::ejection`](crate::core::ejection) state machine, which gets one event per attempt and
 //! one for the session's outcome. [`flows`] judges UDP endpoints.
 
+mod clients;
 pub(crate) mod flows;
 
 use std::collections::BTreeMap;
@@ -32,6 +33,7 @@ pub(crate) struct Ejections {
     deciding: Mutex<()>,
     /// Read for each new session.
     ejected_set: ArcSwap<Ejected>,
+    pub(crate) of_clients: clients::ClientEjections,
     pub(crate) watcher: HealthWatcher,
 }
 
@@ -74,6 +76,8 @@ pub(crate) struct PassiveCheck {
 struct Record {
     machine: Machine,
     evidence: Evidence,
+    /// The client for which alone it was last ejected, with the back-off of that.
+    client: Option<(std::net::IpAddr, Machine)>,
     /// The time of the last outcome.
     used: Option<Micros>,
     passive: Arc<Passive>,
@@ -104,6 +108,7 @@ impl Ejections {
                 record: Mutex::new(Record {
                     machine: Machine::default(),
                     evidence: Evidence::default(),
+                    client: None,
                     used: None,
                     passive: Arc::clone(passive),
                     peers: Weak::new(),
@@ -133,7 +138,13 @@ impl Ejections {
         record.evidence.clear(now);
         let Some(pool) = record.peers.upgrade() else { return };
         let deciding = self.deciding.lock().unwrap_or_else(PoisonError::into_inner);
-        if !self.leaves_enough(&pool, passive_check.endpoint, passive.most_percent, now) {
+        if !self.leaves_enough(
+            &pool,
+            passive_check.endpoint,
+            |other| other == passive_check.endpoint,
+            passive.most_percent,
+            now,
+        ) {
             record.machine.skip_ejection();
             metrics::counter!(list::EJECTIONS_SPARED.name).increment(1);
             return;
@@ -155,8 +166,15 @@ impl Ejections {
         tracing::warn!(%endpoint, route, cause, seconds, "endpoint ejected on this node: passive health check failed");
     }
 
-    /// Whether ejecting this endpoint keeps its backendRef within the maximum ejection percentage.
-    fn leaves_enough(&self, pool: &Pool, endpoint: SocketAddr, most_percent: u8, now: Micros) -> bool {
+    /// Whether the endpoints that are leaving keep this one's backendRef within the maximum ejection percentage.
+    fn leaves_enough(
+        &self,
+        pool: &Pool,
+        endpoint: SocketAddr,
+        is_leaving: impl Fn(SocketAddr) -> bool,
+        most_percent: u8,
+        now: Micros,
+    ) -> bool {
         let ejected_set = self.of(&pool.id, now);
         let own = pool.entries.iter().find_map(|entry| match entry {
             Entry::Endpoint { address, origin, .. } if *address == endpoint => Some(origin),
@@ -177,7 +195,7 @@ impl Ejections {
                 standing,
                 EndpointPhase::Ready | EndpointPhase::Down | EndpointPhase::Standby
             ) && Some(origin) == own;
-            let is_gone = *address == endpoint || *standing == EndpointPhase::Down || ejected_set.has(*address);
+            let is_gone = is_leaving(*address) || *standing == EndpointPhase::Down || ejected_set.has(*address);
             all += usize::from(counts);
             gone += usize::from(counts && is_gone);
         }
@@ -232,6 +250,9 @@ impl Ejections {
                 ejected_set.retain(|_, own| !own.is_empty());
                 ejected_set
             });
+            self.watcher.notify();
+        }
+        if self.of_clients.expire(now) {
             self.watcher.notify();
         }
         let ejected: usize = self.ejected_set.load().values().map(BTreeMap::len).sum();

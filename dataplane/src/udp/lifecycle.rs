@@ -29,11 +29,11 @@ use crate::core::wheel::Link;
 use crate::io::uring::reactor::Reactor;
 use crate::io::{sockets, udp_socket};
 use crate::listener::session_ids::local_id;
-use crate::listener::{Selection, avoided};
+use crate::listener::{Selection, avoided, skip_ejected};
+use crate::state::Shared;
 use crate::state::flows::directory::Owner;
 use crate::state::flows::migration::Handed;
 use crate::state::flows::ports::Lease;
-use crate::state::{Admission, Shared};
 use crate::telemetry::EndpointCounters;
 use crate::udp::listener_socket::UdpListenerState;
 use crate::udp::quic::kernel_handover::QuicHandover;
@@ -190,7 +190,7 @@ impl Flows {
                 return None;
             }
         }
-        let opened = self.admit(arrival, &listener_state).and_then(|guard| {
+        let opened = self.admit(ring, arrival, &listener_state, hash).and_then(|guard| {
             let opened = self.open(ring, arrival, Rc::clone(&listener_state), hash, chosen, guard);
             if opened.is_err() {
                 listener_state
@@ -255,26 +255,20 @@ impl Flows {
         }
     }
 
-    /// Applies admission control to a new flow. Existing flows are never evicted for it.
+    /// Applies admission control to a new flow.
     fn admit(
         &mut self,
+        ring: &mut Option<Reactor>,
         arrival: &mut Arrival,
         listener_state: &Rc<UdpListenerState>,
+        hash: u64,
     ) -> Result<Option<Box<FlowGuard>>, CloseReason> {
         if self.quiescing {
             return Err(CloseReason::NodeShutdown);
         }
+        self.keep_descriptors_free(ring, listener_state, hash);
         let guard = listener_state.admit(arrival, &mut self.state)?;
-        if self.state.shared.reserve_flow() != Admission::Granted {
-            return Err(CloseReason::Overload);
-        }
-        if !listener_state
-            .flow_counts
-            .admit(arrival.id.client().ip(), listener_state.limits)
-        {
-            self.state.shared.release_flow();
-            return Err(CloseReason::FlowLimit);
-        }
+        self.count_flow(ring, listener_state, arrival.id.client().ip(), hash)?;
         Ok(guard)
     }
 
@@ -300,7 +294,7 @@ impl Flows {
             mut affinity_ref,
             ..
         } = chosen.first;
-        let connected = match self.connect(&listener_state, arrival, chosen.hash, hash, attempt) {
+        let connected = match self.connect(ring, &listener_state, arrival, (chosen.hash, hash), attempt) {
             Ok(connected) => connected,
             Err((tries, reason)) => {
                 self.state.stats.failed(&listener_state, arrival, tries, reason);
@@ -356,6 +350,15 @@ impl Flows {
             Some(opening) => opening.choice,
             None => listener_state.replicated_choice(arrival.id, None, shared),
         };
+        let first = first.map(|first| {
+            skip_ejected(
+                &listener_state.base,
+                (arrival.id.client().ip(), hash),
+                first,
+                shared,
+                now,
+            )
+        });
         let first = overridden(first, known)?;
         Ok(Chosen { hash, first })
     }
@@ -383,19 +386,23 @@ impl Flows {
     /// Connects to an endpoint, redispatching on failure. The error includes the number of tries.
     fn connect(
         &mut self,
+        ring: &mut Option<Reactor>,
         listener_state: &UdpListenerState,
         arrival: &Arrival,
-        choice: u64,
-        hash: u64,
+        (choice, hash): (u64, u64),
         first: Attempt,
     ) -> Result<Connected, (u8, CloseReason)> {
-        let sources = &self.state.shared.sources;
         let mut attempt = first;
         loop {
             let endpoint = listener_state.base.endpoint(attempt, &self.state.shared);
             let endpoint = endpoint.ok_or((0, CloseReason::NoEndpoint))?.counters;
-            let source = sources.choose(endpoint.address, choice, attempt.sources_tried);
+            let source = self
+                .state
+                .shared
+                .sources
+                .choose(endpoint.address, choice, attempt.sources_tried);
             self.state.stats.attempted(listener_state, &endpoint, attempt.number);
+            self.keep_ports_free(ring, listener_state, (endpoint.target(), source), hash);
             let (ports, pool) = (&self.state.shared.udp.ports, listener_state.base.pool());
             let is_transparent = pool.is_some_and(|pool| pool.preserves_client_address(attempt.entry));
             let (target, now) = (endpoint.target(), self.state.clock.now());
@@ -444,13 +451,10 @@ impl Flows {
                 .next(choice, attempt, (failure, false), &self.state.shared, limits)
             {
                 Some(next) => attempt = next,
-                None => {
-                    let reason = match failure {
-                        ConnectFailure::NoLocalPort => CloseReason::PortsExhausted,
-                        _ => failure.reason(),
-                    };
-                    return Err((attempt.number, reason));
+                None if failure == ConnectFailure::NoLocalPort => {
+                    return Err((attempt.number, CloseReason::PortsExhausted));
                 }
+                None => return Err((attempt.number, failure.reason())),
             }
         }
     }

@@ -100,6 +100,9 @@ pub(super) struct UdpListenerState {
     pub(super) datagrams: Rc<DatagramCounters>,
     pub(super) flow_counts: Arc<FlowCounts>,
     pub(super) limits: Limits,
+    /// Whether the limit of the listener, and that of each client, is the node's default, at which an idle flow gives way.
+    pub(super) evicts_at_limit: bool,
+    pub(super) evicts_at_client_limit: bool,
     pub(super) retry_buffer: OnceCell<SharedRetryBuffer>,
 }
 
@@ -147,6 +150,8 @@ impl UdpListenerState {
             flow_counts: shared.udp.registry.flow_counts(counted_as),
             base,
             limits,
+            evicts_at_limit: listener.settings.max_flows.is_none(),
+            evicts_at_client_limit: listener.settings.max_flows_per_client.is_none(),
             retry_buffer: OnceCell::new(),
         })
     }

@@ -115,3 +115,12 @@ pub const SAFE_CHECKS: u32 = 11;
 /// From this level on, mode Auto forwards a route without an ACL only through an open firewall, and the DNS names of an editor lead to no
 /// loopback address.
 pub const CLOSED_BY_DEFAULT: u32 = 11;
+
+/// From this level on, a pending `SurvivesNodeLoss` says what the node waits for.
+pub const PENDING_DETAILS: u32 = 11;
+
+/// From this level on, the nodes probe whether the switches pass second chances.
+pub const SECOND_CHANCE_PROBES: u32 = 11;
+
+/// From this level on, a mirrored Service with `sessionAffinity: ClientIP` reports whether kube-proxy sees its clients.
+pub const KUBE_PROXY_AFFINITY: u32 = 11;

@@ -7,8 +7,11 @@ use guideway_resources::level;
 use guideway_resources::meta::ConditionStatus;
 use guideway_resources::mirror::{has_direct_return, mirrored_from};
 use guideway_resources::name::Name;
-use guideway_resources::resource::{AnyRoute, ExternalTrafficPolicy, Service, ServicePort};
+use guideway_resources::resource::{
+    AnyRoute, ExternalTrafficPolicy, KubernetesEndpoints, Service, ServicePort, SessionAffinity,
+};
 use guideway_resources::settings::BackendSettings;
+use guideway_resources::{Object, ObjectKey};
 
 use crate::backend_ref::resolve;
 use crate::condition::{CLIENT_ADDRESS_PRESERVED, Derived, HEALTHY, Stamp};
@@ -47,15 +50,20 @@ pub(crate) fn ip_mode(state: &dyn StateView, service: &Service) -> &'static str 
     }
 }
 
-/// Whether the pods see their clients, for a Service that asks for it with `externalTrafficPolicy: Local`.
+/// Whether the pods see their clients, for a Service that asks for it with `externalTrafficPolicy: Local`; or whether kube-proxy does, for
+/// one with `sessionAffinity: ClientIP`.
 pub(crate) fn client_address(state: &dyn StateView, service: &Service) -> Option<Derived> {
     let routes = routes(state, service);
-    if service.spec.external_traffic_policy != Some(ExternalTrafficPolicy::Local) || routes.is_empty() {
+    if routes.is_empty() {
         return None;
     }
-    let is_passed_on = |settings: BackendSettings| {
-        settings.is_translated_by_endpoint || settings.preserves_client_address || settings.proxy.is_some()
-    };
+    if let Some(broken) = broken_affinity(state, service, &routes) {
+        return Some(broken);
+    }
+    if service.spec.external_traffic_policy != Some(ExternalTrafficPolicy::Local) {
+        return None;
+    }
+    let is_passed_on = |settings: BackendSettings| keeps_source(&settings) || settings.proxy.is_some();
     let Some((port, _)) = routes
         .iter()
         .find(|(_, route)| !settings(state, route).is_some_and(is_passed_on))
@@ -74,6 +82,37 @@ pub(crate) fn client_address(state: &dyn StateView, service: &Service) -> Option
     };
     let message = format!(
         "port {}/{}: externalTrafficPolicy is Local, but the pods see an address of Guideway instead of the client's; {remedy}",
+        port.port, port.protocol
+    );
+    Some(Derived::fails(CLIENT_ADDRESS_PRESERVED, "SourceTranslated", message))
+}
+
+fn keeps_source(settings: &BackendSettings) -> bool {
+    settings.is_translated_by_endpoint || settings.preserves_client_address
+}
+
+/// kube-proxy keeps each source address on one pod. Through node ports that is one address for all clients, whatever a PROXY header says.
+fn broken_affinity(
+    state: &dyn StateView,
+    service: &Service,
+    routes: &[(&ServicePort, AnyRoute<'_>)],
+) -> Option<Derived> {
+    if state.level() < level::KUBE_PROXY_AFFINITY || service.spec.session_affinity != SessionAffinity::ClientIP {
+        return None;
+    }
+    let source = state.get(&ObjectKey {
+        kind: Kind::KubernetesSource,
+        namespace: String::new(),
+        name: mirrored_from(&service.metadata)?.to_owned(),
+    });
+    if !matches!(source, Some(Object::KubernetesSource(source)) if source.spec.endpoints != KubernetesEndpoints::Pod) {
+        return None;
+    }
+    let (port, _) =
+        (routes.iter()).find(|(_, route)| !settings(state, route).is_some_and(|settings| keeps_source(&settings)))?;
+    let message = format!(
+        "port {}/{}: sessionAffinity is ClientIP, but kube-proxy sees an address of Guideway instead of the client's, and sends all \
+         clients to one pod; use `--endpoints direct-return` without a forwarding.mode, or `--endpoints pod`",
         port.port, port.protocol
     );
     Some(Derived::fails(CLIENT_ADDRESS_PRESERVED, "SourceTranslated", message))

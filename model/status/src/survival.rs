@@ -29,13 +29,11 @@ pub(crate) fn of_route(
         .into_iter()
         .find(|mode| *mode != ForwardingMode::Proxy)?;
     if mode == ForwardingMode::Auto && listeners.iter().any(|(listener, _)| terminates(listener)) {
-        return Some(Derived::fails(
-            SURVIVES_NODE_LOSS,
-            "Proxy",
-            "a listener that terminates TLS needs the proxy",
-        ));
+        let message = "a listener that terminates TLS needs the proxy";
+        return Some(Derived::fails(SURVIVES_NODE_LOSS, "Proxy", message));
     }
-    let (mut is_probing, mut exception, mut proxied) = (false, None, 0_u64);
+    let (mut pending, mut exception, mut proxied) = (None, None, 0_u64);
+    let mut blocked = None;
     for (listener, _) in listeners {
         let subjects = [Name::of(route.metadata).to_string(), String::new()].map(|route| Subject {
             listener: ListenerName::of(&owner.key, &listener.name),
@@ -46,7 +44,9 @@ pub(crate) fn of_route(
                 .each_ref()
                 .map(|subject| node.findings.get(subject).into_iter().flatten());
             for finding in of_route.chain(of_listener.filter(|finding| finding.cause == Cause::PortBlocked)) {
-                is_probing |= finding.cause == Cause::ProbePending;
+                if finding.cause == Cause::ProbePending {
+                    pending.get_or_insert(finding);
+                }
                 if finding.cause == Cause::ProxiedConnections {
                     proxied = proxied.saturating_add(finding.seen);
                 }
@@ -60,6 +60,11 @@ pub(crate) fn of_route(
                     node.facts.name,
                     finding.detail.as_deref().unwrap_or_default()
                 );
+                // A firewall that admits only some clients looks like one that blocks the port, and is why the route is proxied.
+                if finding.cause == Cause::PortBlocked && state.level() >= level::CLOSED_BY_DEFAULT {
+                    blocked.get_or_insert(Derived::fails(SURVIVES_NODE_LOSS, reason, message));
+                    continue;
+                }
                 if finding.seen >= finding.of || state.level() < level::REPORTS {
                     return Some(Derived::fails(SURVIVES_NODE_LOSS, reason, message));
                 }
@@ -67,30 +72,41 @@ pub(crate) fn of_route(
             }
         }
     }
-    if is_probing {
-        return Some(Derived::unknown(
-            SURVIVES_NODE_LOSS,
-            "Pending",
-            "waiting for the endpoints to answer the NAT source address",
-        ));
+    if blocked.is_some() {
+        return blocked;
+    }
+    if let Some(finding) = pending {
+        let message = match &finding.detail {
+            Some(detail) if state.level() >= level::PENDING_DETAILS => detail,
+            _ => "waiting for the endpoints to answer the NAT source address",
+        };
+        return Some(Derived::unknown(SURVIVES_NODE_LOSS, "Pending", message));
     }
     if let Some(exception) = exception {
         let message = format!("sessions are forwarded, except on some addresses, which are proxied; {exception}");
         return Some(Derived::holds(SURVIVES_NODE_LOSS, "Partial", message));
     }
+    Some(forwarded(
+        mode,
+        how_sessions_are_forwarded(state, route, listeners),
+        proxied,
+    ))
+}
+
+/// The condition of a route that all nodes forward, with so many connections left in their proxies.
+fn forwarded(mode: ForwardingMode, message: &str, proxied: u64) -> Derived {
     let reason = if mode == ForwardingMode::DirectReturn {
         "DirectReturn"
     } else {
         "NAT"
     };
-    let message = how_sessions_are_forwarded(state, route, listeners);
     // Clients show the text after a semicolon as an exception.
     let message = match proxied {
         0 => message.to_owned(),
         1 => format!("{message}; 1 open connection is proxied, and would not survive"),
         _ => format!("{message}; {proxied} open connections are proxied, and would not survive"),
     };
-    Some(Derived::holds(SURVIVES_NODE_LOSS, reason, message))
+    Derived::holds(SURVIVES_NODE_LOSS, reason, message)
 }
 
 fn how_sessions_are_forwarded(

@@ -85,10 +85,7 @@ impl ControlSocket {
             return UnixListener::from_std(socket.into()).map(ControlSocket);
         }
         remove(data_dir);
-        let (path, _directory) = address(data_dir)?;
-        let listener = UnixListener::bind(&path)?;
-        fs::set_permissions(&path, Permissions::from_mode(0o600))?;
-        Ok(ControlSocket(listener))
+        bind(data_dir, FILE).map(ControlSocket)
     }
 
     pub fn duplicate(&self) -> io::Result<OwnedFd> {
@@ -127,7 +124,7 @@ fn read_request(stream: UnixStream) -> io::Result<(Message, Channel)> {
 
 /// Connects to the node that runs in `data_dir`.
 pub async fn connect(data_dir: &Path, timeout: Duration) -> io::Result<Channel> {
-    let (path, _directory) = address(data_dir)?;
+    let (path, _directory) = socket_path(data_dir, FILE)?;
     blocking(UnixStream::connect(path).await?, timeout)
 }
 
@@ -149,13 +146,21 @@ fn blocking(stream: UnixStream, timeout: Duration) -> io::Result<Channel> {
     Ok(channel)
 }
 
-/// A path of the socket that fits into a socket address. It is valid while the returned directory is open.
-fn address(data_dir: &Path) -> io::Result<(PathBuf, Option<File>)> {
-    let path = data_dir.join(FILE);
+/// Binds a socket to which only the node's user and root can connect.
+pub fn bind(directory: &Path, name: &str) -> io::Result<UnixListener> {
+    let (path, _directory) = socket_path(directory, name)?;
+    let listener = UnixListener::bind(&path)?;
+    fs::set_permissions(&path, Permissions::from_mode(0o600))?;
+    Ok(listener)
+}
+
+/// A path of a socket that fits into a socket address. It is valid while the returned directory is open.
+pub fn socket_path(directory: &Path, name: &str) -> io::Result<(PathBuf, Option<File>)> {
+    let path = directory.join(name);
     if path.as_os_str().len() <= MAX_PATH_BYTES {
         return Ok((path, None));
     }
-    let directory = File::open(data_dir)?;
-    let path = format!("/proc/self/fd/{}/{FILE}", directory.as_raw_fd());
+    let directory = File::open(directory)?;
+    let path = format!("/proc/self/fd/{}/{name}", directory.as_raw_fd());
     Ok((path.into(), Some(directory)))
 }

@@ -10,6 +10,11 @@ pub trait Binary {
     fn run(&self, options: RunOptions) -> LocalBoxFuture<'_, Result<(), RunFailure>>;
     /// Discards all later log lines.
     fn end_logging(&self);
+    /// Removes what nodes have installed in the kernel.
+    ///
+    /// # Errors
+    /// The caller is not root.
+    fn restore_host(&self) -> std::io::Result<()>;
     /// Whether the dashboard is embedded.
     fn has_dashboard(&self) -> bool;
     /// The metrics reference, as Markdown.

@@ -108,6 +108,8 @@ pub(super) enum Failure {
     UnknownNode(String),
     #[error(transparent)]
     Setup(#[from] SetupError),
+    #[error("cannot remove the tc filters and routing rules: {0}; run the command as root")]
+    RestoreHost(io::Error),
     #[error("cannot write the man pages to {directory:?}: {source}")]
     ManPages {
         directory: std::path::PathBuf,
@@ -218,7 +220,7 @@ impl Failure {
             Failure::Setup(SetupError::Invalid { .. }) => USAGE,
             Failure::Setup(SetupError::NotLocal { .. }) => ADDRESS,
             Failure::Setup(SetupError::Conflict { .. } | SetupError::Write { .. }) => CONFIGURATION,
-            Failure::ManPages { .. } => FAILED,
+            Failure::RestoreHost(_) | Failure::ManPages { .. } => FAILED,
             Failure::Token(_) => USAGE,
             Failure::Beside(LocalClientError::NoNode(_) | LocalClientError::Credentials(_))
             | Failure::Invite(InviteError::Beside(LocalClientError::NoNode(_) | LocalClientError::Credentials(_))) => {

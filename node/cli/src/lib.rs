@@ -162,6 +162,9 @@ enum Command {
     /// End the command of a switchover when standard input is closed
     #[command(name = switchover::guardian::COMMAND, hide = true)]
     SwitchoverGuardian,
+    /// Remove the tc filters and routing rules that a killed node has left; the packages run it when they are removed
+    #[command(hide = true)]
+    RestoreHost,
     /// Write a man page for each command
     #[command(hide = true)]
     ManPages {
@@ -359,17 +362,20 @@ pub fn main(binary: &dyn Binary) -> ExitCode {
     }
 }
 
+impl From<RunArgs> for RunOptions {
+    fn from(args: RunArgs) -> RunOptions {
+        RunOptions {
+            config: args.config.config,
+            stop_with: args.stop_with,
+            is_successor: args.handover,
+        }
+    }
+}
+
 async fn execute(command: Command, binary: &dyn Binary) -> Result<(), Failure> {
     match command {
         Command::Upgrade(args) => print(&upgrade::execute(args).await?),
-        Command::Run(args) => {
-            let options = RunOptions {
-                config: args.config.config,
-                stop_with: args.stop_with,
-                is_successor: args.handover,
-            };
-            Ok(binary.run(options).await?)
-        }
+        Command::Run(args) => Ok(binary.run(args.into()).await?),
         Command::Init(args) => init(args).await,
         Command::Join(args) => join(args).await,
         Command::Invite(args) => {
@@ -420,6 +426,7 @@ async fn execute(command: Command, binary: &dyn Binary) -> Result<(), Failure> {
         Command::CliReference => print(&markdown::page(help::command())),
         Command::ManPages { directory } => man_pages(directory),
         Command::SwitchoverGuardian => switchover::guardian::watch().await,
+        Command::RestoreHost => binary.restore_host().map_err(Failure::RestoreHost),
         Command::MetricsReference => print(&binary.metrics_reference()),
         Command::OpenapiReference => print(&binary.openapi_reference()),
         Command::Completions { shell } => {

@@ -220,7 +220,7 @@ pub(crate) const DATA_UDP_MAX_FLOWS: Key = Key {
     name: "data.udp_max_flows",
     default: Some("1048576"),
     rule: FLOWS,
-    meaning: "Maximum number of UDP flows per listener; at the limit, datagrams of new flows are dropped. A policy \
+    meaning: "Maximum number of UDP flows per listener; at the limit, an idle flow that has had its answer gives way to a new one. A policy \
         can override it.",
 };
 

@@ -13,6 +13,8 @@ const BACKLOG_WANTED: u64 = 4096;
 const RECEIVE_WANTED: u64 = 4 << 20;
 const TCP_WANTED: u64 = 4 << 20;
 
+const MAX_NEIGHBOURS_WANTED: u64 = 16_384;
+
 static DESCRIPTORS: Subject = Subject {
     name: "descriptors of a process (RLIMIT_NOFILE, hard)",
     title: "file descriptor limit (RLIMIT_NOFILE, hard)",
@@ -42,6 +44,13 @@ static BACKLOG: Subject = Subject {
     wanted: "4096 or more",
     why: "when the accept queue overflows in a burst, SYNs are dropped and clients retransmit after a second",
     set: "sysctl -w net.core.somaxconn=4096",
+};
+static NEIGHBOURS: Subject = Subject {
+    name: "neighbour tables (net.ipv4.neigh.default.gc_thresh3, and ipv6)",
+    title: "neighbour tables (net.ipv4.neigh.default.gc_thresh3, net.ipv6.neigh.default.gc_thresh3)",
+    wanted: "room for every address of the host's IPv4 subnets, up to 16384",
+    why: "each client or endpoint on the node's own segments takes an entry, and packets to further ones are dropped",
+    set: "sysctl -w net.ipv4.neigh.default.gc_thresh3=16384 net.ipv6.neigh.default.gc_thresh3=16384",
 };
 static SYN_COOKIES: Subject = Subject {
     name: "SYN cookies (net.ipv4.tcp_syncookies)",
@@ -87,6 +96,7 @@ pub(super) fn subjects() -> impl Iterator<Item = &'static Subject> {
         &ALL_DESCRIPTORS,
         &PORTS,
         &BACKLOG,
+        &NEIGHBOURS,
         &SYN_COOKIES,
         &RECEIVE,
         &TCP_RECEIVE,
@@ -104,6 +114,7 @@ pub(super) fn items() -> Vec<Item> {
         ALL_DESCRIPTORS.at_least(last_of("fs/nr_open"), DESCRIPTORS_WANTED),
         ports(read("net/ipv4/ip_local_port_range")),
         BACKLOG.at_least(last_of("net/core/somaxconn"), BACKLOG_WANTED),
+        neighbours(),
         SYN_COOKIES.at_least(last_of("net/ipv4/tcp_syncookies"), 1),
         RECEIVE.at_least(last_of("net/core/rmem_max"), RECEIVE_WANTED),
         TCP_RECEIVE.at_least(last_of("net/ipv4/tcp_rmem"), TCP_WANTED),
@@ -113,6 +124,28 @@ pub(super) fn items() -> Vec<Item> {
             Err(error) => IO_URING.found(Verdict::Change, error.to_string()),
         },
     ]
+}
+
+/// The limit exists only in the host's own network namespace, whose table the containers share.
+fn neighbours() -> Item {
+    let limits = ["ipv4", "ipv6"].map(|family| last_of(&format!("net/{family}/neigh/default/gc_thresh3")));
+    let addresses = guideway_netlink::Netlink::open()
+        .and_then(|netlink| netlink.addresses())
+        .unwrap_or_default();
+    let subnets = addresses
+        .iter()
+        .filter(|own| own.address.is_ipv4() && !own.address.is_loopback());
+    NEIGHBOURS.at_least(
+        limits.into_iter().flatten().min(),
+        neighbours_wanted(subnets.map(|own| own.prefix)),
+    )
+}
+
+fn neighbours_wanted(prefixes: impl Iterator<Item = u8>) -> u64 {
+    prefixes
+        .map(|prefix| 1 << (32 - prefix.min(32)))
+        .sum::<u64>()
+        .min(MAX_NEIGHBOURS_WANTED)
 }
 
 fn ports(range: Option<String>) -> Item {
@@ -142,6 +175,13 @@ fn last_of(name: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn neighbour_tables_must_hold_the_subnets() {
+        assert_eq!(neighbours_wanted([24, 24, 32].into_iter()), 513);
+        assert_eq!(neighbours_wanted([22, 24].into_iter()), 1280);
+        assert_eq!(neighbours_wanted([8].into_iter()), MAX_NEIGHBOURS_WANTED);
+    }
 
     #[test]
     fn ports_are_counted_with_both_ends() {

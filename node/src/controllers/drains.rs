@@ -9,11 +9,10 @@ mod closing;
 mod random;
 mod work;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use guideway_consensus::{Consensus, TransferError};
-use guideway_dataplane::{CloseReason, DataPlane};
 use guideway_plan::Incarnation;
 use guideway_plan::node::Role;
 use guideway_resources::meta::Uid;
@@ -26,6 +25,7 @@ use self::closing::{Closing, Step};
 use self::work::{Selector, Work};
 use crate::controllers::node_name::node_name;
 use crate::data_path::DataPath;
+use crate::system::old_processes::{AllSessions, Close};
 use crate::telemetry::readiness::Readiness;
 
 /// Maximum pause between checks, because leadership may have changed.
@@ -143,33 +143,36 @@ impl DrainTask {
             }
             Step::Close(sessions) => {
                 let (min_idle, closes_all) = (work.min_idle, work.closes_all);
-                let close = move |data_plane: &DataPlane| close(data_plane, &sessions, min_idle, closes_all);
+                let close = move |all: AllSessions<'_>| close(all, &sessions, min_idle, closes_all);
                 progress
                     .closing
-                    .missed(self.data_path.block_on_sessions(close).await.unwrap_or(0));
+                    .missed(self.data_path.block_on_all_sessions(close).await.unwrap_or(0));
             }
         }
         Instant::now()
     }
 
     async fn find(&self, selector: Selector) -> Vec<Candidate> {
-        let find = move |data_plane: &DataPlane| {
+        let find = move |all: AllSessions<'_>| {
             let mut found = Vec::new();
             // The next scan finds the sessions of a worker that timed out.
-            data_plane.visit_sessions(|row| found.extend(selector.matches(&row).then(|| Candidate::of(&row))));
+            all.visit(|process, row| found.extend(selector.matches(&row).then(|| Candidate::of(process, &row))));
             found
         };
-        self.data_path.block_on_sessions(find).await.unwrap_or_default()
+        self.data_path.block_on_all_sessions(find).await.unwrap_or_default()
     }
 }
 
 /// Closes the idle sessions with a FIN, and with `closes_all` resets the others. Returns how many it did not close.
-fn close(data_plane: &DataPlane, sessions: &[Candidate], min_idle: Option<Duration>, closes_all: bool) -> usize {
-    let idle = Vec::from_iter(sessions.iter().filter_map(|session| session.as_idle(min_idle)));
-    let mut closed = data_plane.close_idle_sessions(&idle, CloseReason::Drained).found;
-    if closes_all {
-        let ids = Vec::from_iter(sessions.iter().map(|session| session.id));
-        closed += data_plane.close_sessions(&ids, CloseReason::Drained).found;
+fn close(all: AllSessions<'_>, sessions: &[Candidate], min_idle: Option<Duration>, closes_all: bool) -> usize {
+    let mut closed = 0;
+    for process in BTreeSet::from_iter(sessions.iter().map(|session| session.process)) {
+        let own = || sessions.iter().filter(|session| session.process == process);
+        let idle = Vec::from_iter(own().filter_map(|session| session.as_idle(min_idle)));
+        closed += all.close(process, Close::DrainIdle(&idle));
+        if closes_all {
+            closed += all.close(process, Close::Drain(&Vec::from_iter(own().map(|session| session.id))));
+        }
     }
     sessions.len().saturating_sub(closed)
 }

@@ -1,10 +1,11 @@
 //! Wires kernel forwarding into the node.
 //!
-//! Three tasks live here. One tells the forwarder of members, addresses, pins and this node's health checks. One pulls the replication
-//! stream from every peer (`replication.rs`), and one waits for the old processes of an upgrade. They run until the servers stop, because a
-//! node that is shutting down still takes part in second chances.
+//! Four tasks live here. One tells the forwarder of members, addresses, pins and this node's health checks. One pulls the replication
+//! stream from every peer (`replication.rs`), one delays readiness until it has the flows (`transfers.rs`), and one waits for the old
+//! processes of an upgrade. They run until the servers stop, because a node that is shutting down still takes part in second chances.
 
 pub(crate) mod replication;
+pub(crate) mod transfers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use guideway_config::Config;
-use guideway_consensus::Consensus;
+use guideway_consensus::{Consensus, LeaderContact};
 use guideway_forwarding::{Cluster, FloatingAddress, Member};
 use guideway_plan::NodeId;
 use guideway_plan::diagnosis::Cause;
@@ -95,7 +96,9 @@ pub(crate) fn cluster(state: &State, node: NodeId, view: &View, resolved: &BTree
         held: owned.map(|(address, _)| address).chain(routed).copied().collect(),
         unrouted: unrouted.map(|(address, _)| *address).collect(),
         is_liveness_confirmed: false,
+        has_leader: false,
         ignores_firewall: state.level() < guideway_resources::level::CLOSED_BY_DEFAULT,
+        probes_foreign_sources: state.level() >= guideway_resources::level::SECOND_CHANCE_PROBES,
     }
 }
 
@@ -139,9 +142,17 @@ pub(crate) async fn follow(
         // Most log entries are pins, which change neither objects nor members.
         let members: Vec<(NodeId, bool)> = state.nodes().map(|(member, record)| (member, record.live)).collect();
         let is_liveness_confirmed = super::cluster_limits::is_liveness_confirmed(&consensus, &state);
-        let inputs = Some((state.revision(), members, view.clone(), is_liveness_confirmed));
+        let has_leader = matches!(consensus.leader_contact(), LeaderContact::Current);
+        let inputs = Some((
+            state.revision(),
+            members,
+            view.clone(),
+            is_liveness_confirmed,
+            has_leader,
+        ));
         let cluster = (known != inputs).then(|| Cluster {
             is_liveness_confirmed,
+            has_leader,
             ..cluster(&state, node, &view, &resolved)
         });
         known = inputs;
@@ -203,7 +214,7 @@ fn peer_ports(state: &State) -> BTreeMap<NodeId, u16> {
 pub(crate) async fn outlast_old_processes(forwarding: Arc<Forwarding>, data_dir: PathBuf) {
     let is_done = move || {
         let has_old =
-            forwarding.forwarder.has_inherited_connections() && !old_processes::sessions(&data_dir).is_empty();
+            forwarding.forwarder.has_inherited_connections() && !old_processes::processes(&data_dir).is_empty();
         if !has_old {
             forwarding.forwarder.forget_inherited_connections();
         }

@@ -67,7 +67,7 @@ impl HealthTask {
             () = self.watch_isolation(), if !self.consensus.is_witness() => {}
             () = closer.run() => {}
             () = self.fail_back() => {}
-            () = nat_sources::check(self.data_path.forwarding()) => {}
+            () = nat_sources::check(self.data_path.forwarding(), &self.prober) => {}
             _ = stop.wait_for(|stop| *stop) => {}
         }
     }

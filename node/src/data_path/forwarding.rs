@@ -225,6 +225,11 @@ impl Forwarding {
                 .map(|endpoint| (pool.id.clone(), endpoint))
         });
         self.forwarder.avoid(avoided.collect());
+        let of_clients = pools.iter().flat_map(|pool| {
+            let ejections = self.reporter.client_ejections(pool).into_iter();
+            ejections.map(|(client, endpoint)| (pool.number, client, endpoint))
+        });
+        self.forwarder.set_client_ejections(of_clients.collect());
     }
 
     /// Returns once the replication stream may have something new.

@@ -116,6 +116,14 @@ async fn run_after(
             |error| tracing::warn!(%error, "failed to open the control socket, so `guideway upgrade` will fail"),
         )
         .ok();
+    let signal = tokio::select! {
+        () = wait_for_flows(&node) => None,
+        signal = triggers.stop.next() => Some(signal),
+        () = gone(triggers.parent_watch.as_ref()) => return Ok(()),
+    };
+    if let Some(signal) = signal {
+        return Box::pin(shut_down(node, signal, &origin, triggers)).await;
+    }
     tracing::info!(
         node = %config.name,
         id = %node.id(),
@@ -146,10 +154,20 @@ async fn serve(
             request = next_request(control.as_ref(), &leases) => request,
         };
         notify::reloading();
+        // Before the commit, so that the new process never counts a Drain's sessions without those that stay here.
+        let registration = Registration::new(&origin.data_dir, 0)
+            .inspect_err(|error| tracing::warn!(%error, "failed to register this process, so drains and bans will miss its sessions"))
+            .ok();
         match node.hand_over(origin, socket, &request).await {
             Ok(committed) => {
                 drop(control);
-                retire(node, committed, (client, origin.data_dir.as_path()), triggers).await;
+                retire(
+                    node,
+                    (committed, registration),
+                    (client, origin.data_dir.as_path()),
+                    triggers,
+                )
+                .await;
                 return Ok(());
             }
             Err(reason) => {
@@ -162,6 +180,34 @@ async fn serve(
             }
         }
     };
+    Box::pin(shut_down(node, signal, origin, triggers)).await
+}
+
+/// Waits until the node has its peers' flows, and meanwhile shows in `systemctl status` whose it lacks.
+async fn wait_for_flows(node: &Node) {
+    let mut awaited = node.readiness.awaited_flows();
+    if awaited.borrow().is_none() {
+        return;
+    }
+    loop {
+        let Some(message) = awaited.borrow_and_update().clone() else {
+            // The status is otherwise that of the ports.
+            return notify::status(&node.readiness.unbound());
+        };
+        tracing::info!("{message}");
+        notify::status(&message);
+        if awaited.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn shut_down(
+    node: Node,
+    signal: &'static str,
+    origin: &Origin,
+    mut triggers: StopTriggers,
+) -> Result<(), RunError> {
     notify::stopping();
     let deadline = duration::format(node.shutdown_deadline);
     tracing::info!(signal, %deadline, "shutting down; a second signal exits immediately");
@@ -200,7 +246,7 @@ fn respond(client: &Channel, response: &Response) {
 
 async fn retire(
     node: Node,
-    mut committed: Committed,
+    (mut committed, registration): (Committed, Option<Registration>),
     (client, data_dir): (Channel, &Path),
     mut triggers: StopTriggers,
 ) {
@@ -212,13 +258,7 @@ async fn retire(
         }
         Err(reason) => tracing::error!("{reason}"),
     }
-    let registration = (remaining > 0)
-        .then(|| Registration::new(data_dir, remaining))
-        .transpose();
-    let registration = registration.unwrap_or_else(|error| {
-        tracing::warn!(%error, "failed to register this process, so `guideway status` will not show its sessions");
-        None
-    });
+    let registration = registration.filter(|registration| remaining > 0 && registration.set(remaining).is_ok());
     respond(&client, &committed.response);
     drop(client);
     // A signal that came during the upgrade was meant for the node.

@@ -21,6 +21,7 @@ use uuid::Uuid;
 use super::upgrade::take_over::Predecessor;
 use super::upgrade::{API_SOCKET, METRICS_SOCKET, PEER_SOCKET};
 use super::{Node, StartError, Tasks, api};
+use crate::controllers::floating::api::outlast_moves;
 use crate::lifecycle::api_backend::ConsensusCluster;
 use crate::parts::Parts;
 use crate::rpc::Phase;
@@ -31,6 +32,7 @@ struct Startup<'a> {
     config: &'a Config,
     parts: Arc<dyn Parts>,
     incarnation: Incarnation,
+    is_upgrade: bool,
     sockets: Vec<(&'static str, OwnedFd)>,
     /// The runtime of the API and the metrics server.
     requests: Handle,
@@ -73,6 +75,7 @@ impl Node {
             None => api::bind(config).await?,
         };
         keepalive::enable(&api_listener).map_err(StartError::Socket)?;
+        outlast_moves(&api_listener);
         startup.keep_for_upgrade(API_SOCKET, &api_listener)?;
         let (planes, import) = data_path::start(&startup, &telemetry, &member, predecessor.as_deref_mut())?;
         let traffic = traffic::start(&mut startup, &telemetry, &member, &planes, predecessor.zip(import)).await?;
@@ -122,6 +125,7 @@ impl<'a> Startup<'a> {
             config,
             parts,
             incarnation: predecessor.map_or_else(incarnation, Predecessor::incarnation),
+            is_upgrade: predecessor.is_some(),
             sockets: Vec::new(),
             requests: request_runtime::handle().map_err(StartError::Socket)?,
             servers: Tasks::new(),

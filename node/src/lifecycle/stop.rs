@@ -10,6 +10,7 @@ use guideway_system::text::duration;
 use tokio::time::timeout;
 
 use super::{Node, Tasks};
+use crate::controllers::forwarding::transfers;
 use crate::controllers::node_name::node_name;
 
 /// How long tasks may take to end before they are aborted: longer than compiling a large plan.
@@ -34,11 +35,12 @@ pub struct StopReport {
 }
 
 impl Node {
-    /// Fails `/readyz`, moves floating addresses, closes listeners, and drains sessions within `shutdown.deadline`
-    /// while leadership is transferred. Then closes the API, the store and the transport.
+    /// Fails `/readyz`, waits for a peer to have the flows, moves floating addresses, closes listeners, and drains sessions, all within
+    /// `shutdown.deadline` and while leadership is transferred. Then closes the API, the store and the transport.
     pub async fn stop(mut self) -> StopReport {
-        let deadline = self.shutdown_deadline;
         self.readiness.stopping();
+        let waited = transfers::await_reader(&self.data_path, self.shutdown_deadline).await;
+        let deadline = self.shutdown_deadline.saturating_sub(waited);
         self.sockets.clear();
         self.floating.leave(&self.data_path).await;
         self.workers.end(WORKERS_DEADLINE, "workers").await;

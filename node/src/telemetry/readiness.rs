@@ -8,6 +8,7 @@ use guideway_api::ports::ReadinessCheck;
 use guideway_duties::eligibility::Fault;
 use guideway_plan::node::SocketKey;
 use metrics::Gauge;
+use tokio::sync::watch;
 
 /// The conditions for readiness. Clones share them.
 #[derive(Clone)]
@@ -24,6 +25,8 @@ struct Inner {
     failing: Mutex<String>,
     /// Names the listeners' ports that cannot be bound; empty if there are none.
     unbound: Mutex<String>,
+    /// Names the flows that the node waits for since its start; `None` once it has them.
+    awaited_flows: watch::Sender<Option<String>>,
     stopping: AtomicBool,
     /// Locked across each update, so that the gauge reflects the last of concurrent changes.
     gauge: Mutex<Gauge>,
@@ -105,6 +108,7 @@ impl Readiness {
                 fitness: Mutex::default(),
                 failing: Mutex::default(),
                 unbound: Mutex::default(),
+                awaited_flows: watch::Sender::default(),
                 stopping: AtomicBool::new(false),
                 gauge: Mutex::new(gauge),
             }),
@@ -130,6 +134,17 @@ impl Readiness {
     pub(crate) fn has_started(&self) -> bool {
         let progress = *self.progress();
         progress.caught_up.is_some() && progress.data_plane().is_ok()
+    }
+
+    /// Sets the message that names the flows which the node waits for.
+    pub(crate) fn set_awaited_flows(&self, message: Option<String>) {
+        if *self.inner.awaited_flows.borrow() != message {
+            self.update(|| drop(self.inner.awaited_flows.send_replace(message)));
+        }
+    }
+
+    pub(crate) fn awaited_flows(&self) -> watch::Receiver<Option<String>> {
+        self.inner.awaited_flows.subscribe()
     }
 
     /// Whether this node is draining.
@@ -179,6 +194,15 @@ impl Readiness {
         (std::mem::replace(&mut *known, remark.clone()) != remark).then_some(remark)
     }
 
+    /// The remark about the sockets that cannot be bound.
+    pub(crate) fn unbound(&self) -> String {
+        self.inner
+            .unbound
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
+    }
+
     /// The node shuts down; final.
     pub(crate) fn stopping(&self) {
         self.set(&self.inner.stopping, true);
@@ -204,6 +228,10 @@ impl Readiness {
             ReadinessCheck {
                 name: "data-plane",
                 result: progress.data_plane(),
+            },
+            ReadinessCheck {
+                name: "flows",
+                result: inner.awaited_flows.borrow().clone().map_or(Ok(String::new()), Err),
             },
             check(
                 "not-draining",
@@ -233,7 +261,7 @@ impl Readiness {
             },
             ReadinessCheck {
                 name: ReadinessCheck::LISTENERS,
-                result: Ok(inner.unbound.lock().unwrap_or_else(PoisonError::into_inner).clone()),
+                result: Ok(self.unbound()),
             },
         ]
     }
@@ -304,7 +332,7 @@ mod tests {
         assert_eq!(failing(&readiness), [""; 0]);
         readiness.failing("TCP: 1 of 2".to_owned());
         assert_eq!(failing(&readiness), [""; 0]);
-        let told = |readiness: &Readiness| readiness.checks()[3].result.clone();
+        let told = |readiness: &Readiness| readiness.checks()[4].result.clone();
         assert_eq!(told(&readiness), Ok("TCP: 1 of 2".to_owned()));
         readiness.isolated(true);
         assert_eq!(failing(&readiness), ["reaches-endpoints"]);
@@ -315,7 +343,7 @@ mod tests {
         readiness.set_handicap(Some(Fault::NoLeader));
         assert_eq!(failing(&readiness), ["leader"]);
         readiness.fault(Some("its store has failed"));
-        let cause = readiness.checks()[4].result.clone();
+        let cause = readiness.checks()[5].result.clone();
         assert!(cause.is_err_and(|cause| cause.ends_with("none; its store has failed")));
         readiness.set_handicap(Some(Fault::NoLease));
         assert_eq!(failing(&readiness), ["eligible"]);

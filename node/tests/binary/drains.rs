@@ -114,8 +114,12 @@ async fn deadline_closes_only_drained_sessions() {
     round_trip(&mut at_kept, "not drained")
         .await
         .expect("the session is open");
-    let metrics = node.metrics().await;
-    assert!(metrics.contains("reason=\"drained\""), "{metrics}");
+    // A worker publishes its counts after the round in which it has closed the sessions.
+    until("the closes are counted", async || {
+        let metrics = node.metrics().await;
+        metrics.contains("reason=\"drained\"").then_some(()).ok_or(metrics)
+    })
+    .await;
     process.signal(Signal::TERM);
     assert_eq!(process.wait().await.code(), Some(0), "{}", process.output());
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use aya::maps::MapError;
+use guideway_plan::NodeId;
 
 use super::{Inputs, PeerProbes, Program, number};
 use crate::abi::{self, Floating, address_flag};
@@ -45,6 +46,7 @@ impl Addresses {
                 (handing_over.contains(&address), address_flag::HANDS_OVER),
                 (undecided.contains(&address), address_flag::HAS_UNDECIDED),
                 (inputs.tickles.has_address(address), address_flag::HAS_LOST),
+                (inputs.has_paused_peer(address), address_flag::HAS_PAUSED),
                 (inputs.cluster.held.contains(&address), address_flag::HELD),
                 (home == Some(inputs.config.node), address_flag::HOME),
                 (
@@ -67,6 +69,7 @@ impl Addresses {
                 candidates,
                 second_chance,
                 nat_ports: nat_ports.unwrap_or_default(),
+                home_rank: home.map_or(0, |home| inputs.rank_of(home)),
             };
             wanted.insert(abi::address(address), value);
         }
@@ -86,6 +89,12 @@ impl Inputs {
             .filter(move |(_, address)| address.home == Some(node));
         own.map(|(address, _)| *address)
             .filter(|address| cluster.held.contains(address))
+    }
+
+    /// A member's place among all members, in the order of their numbers.
+    pub(super) fn rank_of(&self, node: NodeId) -> u32 {
+        let earlier = self.cluster.peers.range(..node).count() + usize::from(self.config.node < node);
+        u32::try_from(earlier).unwrap_or(u32::MAX)
     }
 
     /// The peers that held an address when they last answered.

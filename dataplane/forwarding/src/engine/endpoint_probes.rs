@@ -1,6 +1,7 @@
 //! Probes endpoints with TCP SYNs, from the node's own address and from its NAT source addresses.
 //!
-//! A SYN-ACK or a reset is an answer, whatever the route's protocol. The handshake is never completed, so the server sees nothing.
+//! A SYN-ACK is an answer, whatever the route's protocol. So is a reset, if the node's own address gets one too. The handshake
+//! is never completed, so the server sees nothing.
 //!
 //! New connections may wait for the first result, so until then an endpoint is probed five times as often, and from each of its source
 //! addresses in turn.
@@ -74,6 +75,9 @@ struct SourceProbe {
     is_pending: bool,
     /// Whether the node's own address got an answer beside the pending probe.
     is_reachable: bool,
+    /// Whether the node's own address, and whether the source address, got a reset for the pending probe.
+    is_own_reset: bool,
+    is_source_reset: bool,
     misses: u32,
     /// Probes since the last answer.
     unanswered: u32,
@@ -201,20 +205,37 @@ impl EndpointProbes {
         let (endpoint, to) = (answer.tuple.source(), answer.tuple.destination());
         let is_own = answer.ack.wrapping_sub(1) == program.probe_sequence(to, endpoint);
         let (choice, mut is_probed) = (Arc::clone(&program.sources), false);
+        let (is_reset, is_local) = (
+            answer.tcp_flags & TCP_SYN == 0,
+            program.routes.host.addresses.contains(&endpoint.ip()),
+        );
         let of_endpoint = self
             .nat
             .range_mut((endpoint, None)..)
             .take_while(|((other, _), _)| *other == endpoint);
         for ((_, listener), probe) in of_endpoint {
             is_probed = true;
-            if is_own && probe.from.ip() == to.ip() {
+            if !is_own {
+                continue;
+            }
+            let is_to_source = probe.from.ip() == to.ip();
+            if !is_to_source {
+                probe.reached();
+                probe.is_own_reset = is_reset;
+            } else if is_reset {
+                (probe.from, probe.is_source_reset) = (to, true);
+                // A firewall may reject only this address.
+                if !probe.is_reachable {
+                    program.send_syn(inputs, None, endpoint);
+                }
+            }
+            let is_closed = probe.is_source_reset && (probe.is_own_reset || is_local);
+            if is_closed || (is_to_source && !is_reset) {
                 let sources = listener.map_or(choice.of(endpoint.ip()), |_| &[]);
                 self.has_news |= probe.evidence != Evidence::Answered;
-                if probe.answered(to, sources, now()) {
+                if probe.answered(if is_to_source { to } else { probe.from }, sources, now()) {
                     probe.send(program, inputs, endpoint, answering_nodes(inputs));
                 }
-            } else if is_own {
-                probe.reached();
             }
         }
         // With ECMP it may be the answer to another node's probe, which needs its reset too.
@@ -246,6 +267,8 @@ impl SourceProbe {
             silent_at: None,
             is_pending: false,
             is_reachable: false,
+            is_own_reset: false,
+            is_source_reset: false,
             misses: 0,
             unanswered: 0,
             is_blocked: false,
@@ -258,6 +281,7 @@ impl SourceProbe {
     fn advance(&mut self, endpoint: SocketAddr, sources: &[IpAddr], limit: u32, now: i64) -> bool {
         let was_missed = std::mem::replace(&mut self.is_pending, true);
         let is_reachable = std::mem::take(&mut self.is_reachable);
+        (self.is_own_reset, self.is_source_reset) = (false, false);
         if !was_missed && !is_reachable && self.evidence == Evidence::Pending {
             self.silent_at = Some(now + FIRST_SILENCE);
         }
@@ -310,6 +334,7 @@ impl SourceProbe {
     fn answered(&mut self, to: SocketAddr, sources: &[IpAddr], now: i64) -> bool {
         self.turn = self.turn.wrapping_add(self.is_pending.into());
         (self.from, self.silent_at, self.unanswered) = (to, None, 0);
+        self.is_source_reset = false;
         if let Some(next) = sources.get(self.turn).filter(|_| self.evidence == Evidence::Pending) {
             self.from.set_ip(*next);
             return true;

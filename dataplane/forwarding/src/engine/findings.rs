@@ -72,6 +72,19 @@ impl Engine {
             let proxied = finding(Cause::ProxiedConnections, None, None);
             add(subject, Finding { seen, of, ..proxied });
         }
+        if self.awaits_first_reader() {
+            let held = self
+                .inputs
+                .forwardable()
+                .filter(|(service, _)| self.inputs.cluster.holds(service.address));
+            for (service, _) in held {
+                let detail = "waiting for another node to copy the flow table".to_owned();
+                add(
+                    service.names.subject(),
+                    finding(Cause::ProbePending, None, Some(detail)),
+                );
+            }
+        }
         if let Some(running) = &mut self.running {
             running.shortages.0.retain(|_, last| now() < *last + SHORTAGE_MEMORY);
             for (service, pool) in self.inputs.in_kernel() {

@@ -1,7 +1,7 @@
 //! Writes the forwarded listeners, with their tables, ACLs and pins. Only what has changed costs a system call.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use aya::maps::MapError;
@@ -14,7 +14,7 @@ use super::floods::reserved_ports;
 use super::namespace_shares::reserve_intervals;
 use super::services::{Service, scope};
 use super::{Floods, Inputs, Program, Routes, affinity};
-use crate::abi::{self, Key, PROXIED_KEY, Tuple, listener_flag, mode};
+use crate::abi::{self, EJECTED_KEY, Key, PROXIED_KEY, Tuple, listener_flag, mode};
 use crate::cluster_limits::{ClusterShare, counts_replicas, listener_kinds};
 use crate::lifetime::nanoseconds;
 use crate::tables::{self, LocalView};
@@ -196,15 +196,16 @@ impl Listeners {
         }
         if pinned != self.pinned {
             self.pinned = pinned;
-            program
-                .kernel
-                .pins
-                .replace_where(BTreeMap::new(), |key| key.protocol != PROXIED_KEY)?;
+            program.kernel.pins.replace_where(BTreeMap::new(), |key| {
+                ![PROXIED_KEY, EJECTED_KEY].contains(&key.protocol)
+            })?;
             inputs
                 .pins
                 .iter()
                 .for_each(|(key, _)| self.write_pin(program, inputs, &key));
         }
+        let ejected = client_ejections(inputs);
+        (program.kernel.pins).replace_where(ejected, |key| key.protocol == EJECTED_KEY)?;
         let proxied = inputs.proxied.iter().filter_map(|(listener, client)| {
             let mut key = Tuple {
                 source: abi::address(client.ip()),
@@ -359,8 +360,43 @@ fn encode_listener(inputs: &Inputs, service: &Service, pool: &Pool) -> abi::List
     }
 }
 
+/// The keys of `is_ejected_for_client` in `bpf/selection.h`.
+fn client_ejections(inputs: &Inputs) -> BTreeMap<Tuple, Key> {
+    let key = |(pool, client, endpoint): &(PoolNumber, IpAddr, SocketAddr)| Tuple {
+        source: abi::address(*client),
+        source_port: u16::try_from(pool.0 & 0xffff).unwrap_or(0).to_ne_bytes(),
+        destination: abi::address(endpoint.ip()),
+        destination_port: endpoint.port().to_be_bytes(),
+        protocol: EJECTED_KEY,
+        ..Tuple::default()
+    };
+    inputs
+        .client_ejections
+        .iter()
+        .map(|ejection| (key(ejection), Key::default()))
+        .collect()
+}
+
 fn listener_flags(inputs: &Inputs, service: &Service, pool: &Pool) -> u32 {
+    let is_udp = service.names.socket.protocol == Protocol::Udp;
+    let mut idle_timeouts = pool
+        .ready()
+        .filter_map(|entry| service.backend_settings(entry)?.udp.idle_timeout);
+    let keeps_flows = idle_timeouts.any(|timeout| timeout > inputs.config.udp_idle_timeout);
     let flags = [
+        (is_udp && !keeps_flows, listener_flag::EVICTS_FLOWS),
+        (
+            is_udp && service.settings.max_flows.is_none(),
+            listener_flag::EVICTS_AT_LIMIT,
+        ),
+        (
+            is_udp && service.settings.max_flows_per_client.is_none(),
+            listener_flag::EVICTS_AT_LIMIT << 2,
+        ),
+        (
+            is_udp && !inputs.client_ejections.is_empty(),
+            listener_flag::HAS_CLIENT_EJECTIONS,
+        ),
         (service.range.is_some(), listener_flag::SAME_PORT),
         (
             service.settings.guard.refusal == Refusal::Drop,

@@ -13,6 +13,7 @@ use siphasher::sip::SipHasher24;
 
 use super::{Inputs, Program, Routes, now, number};
 use crate::abi::{self, Hop};
+use crate::host::probe_route;
 use crate::lifetime::SECOND;
 use crate::packets;
 
@@ -31,6 +32,8 @@ pub(super) enum Path {
     Records,
     /// Over the segment of an interface with floating addresses.
     Segment(u32),
+    /// The same from an address that is not the sender's, like a second chance. A switch with port security drops those.
+    ForeignSource(u32),
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,7 +73,8 @@ impl PeerProbes {
     pub(super) fn received(&mut self, event: &abi::Event) {
         let path = match event.ack {
             0 => Path::Records,
-            _ => Path::Segment(event.ifindex),
+            1 => Path::Segment(event.ifindex),
+            _ => Path::ForeignSource(event.ifindex),
         };
         self.note(NodeId(event.value.into()), path, now());
     }
@@ -132,6 +136,20 @@ impl PeerProbes {
         self.states.get(&(node, path)).copied().unwrap_or_default()
     }
 
+    /// Whether a peer's probes arrive on an interface only if they have its own address.
+    pub(super) fn filters_sources(&self, node: NodeId, interface: u32) -> bool {
+        self.state(node, Path::ForeignSource(interface)) == PathState::Broken
+            && self.state(node, Path::Segment(interface)) == PathState::Working
+    }
+
+    /// An interface on which that holds for any peer.
+    pub(super) fn filtering_interface(&self) -> Option<u32> {
+        self.states.keys().find_map(|(node, path)| match path {
+            Path::ForeignSource(interface) if self.filters_sources(*node, *interface) => Some(*interface),
+            Path::Records | Path::Segment(_) | Path::ForeignSource(_) => None,
+        })
+    }
+
     pub(super) fn hears(&self, node: NodeId) -> bool {
         self.states.keys().any(|(other, _)| *other == node)
     }
@@ -177,8 +195,14 @@ impl PeerProbes {
             let mut paths: Vec<(Path, Hop)> = records.into_iter().collect();
             for interface in &segments {
                 let hop = program.routes.hop_to(&peer.status, address.is_ipv4(), Some(*interface));
-                let hop = hop.filter(|hop| hop.ifindex == *interface);
-                paths.extend(hop.map(|hop| (Path::Segment(*interface), hop)));
+                let Some(hop) = hop.filter(|hop| hop.ifindex == *interface) else {
+                    continue;
+                };
+                // It goes first, so that it is not the later one when a link returns.
+                if inputs.cluster.probes_foreign_sources {
+                    paths.push((Path::ForeignSource(*interface), hop));
+                }
+                paths.push((Path::Segment(*interface), hop));
             }
             for (path, hop) in paths {
                 self.expect(*node, path, now);
@@ -189,7 +213,7 @@ impl PeerProbes {
             probed.insert(*node);
         }
         self.heard.retain(|node, paths| {
-            paths.retain(|path, _| !matches!(path, Path::Segment(interface) if !segments.contains(interface)));
+            paths.retain(|path, _| !matches!(path, Path::Segment(interface) | Path::ForeignSource(interface) if !segments.contains(interface)));
             probed.contains(node)
         });
         self.judge(now)
@@ -213,12 +237,16 @@ fn probe_frame(program: &Program, inputs: &Inputs, peer: IpAddr, (path, hop): (P
         node: number(inputs.config.node),
         ..abi::Record::default()
     };
-    record.mapping.initial = (path != Path::Records).into();
+    let (kind, source) = match path {
+        Path::Records => (0, program.routes.source_toward(inputs, peer, hop)?),
+        Path::Segment(_) => (1, program.routes.source_toward(inputs, peer, hop)?),
+        Path::ForeignSource(_) => (2, probe_route::source_for(peer)),
+    };
+    record.mapping.initial = kind;
     let mut hasher = SipHasher24::new_with_keys(program.record_key[0], program.record_key[1]);
     hasher.write(&bytemuck::bytes_of(&record)[..std::mem::offset_of!(abi::Record, mac)]);
     record.mac = hasher.finish();
-    let [from, to] =
-        [program.routes.source_toward(inputs, peer, hop)?, peer].map(|ip| SocketAddr::new(ip, inputs.config.port));
+    let [from, to] = [source, peer].map(|ip| SocketAddr::new(ip, inputs.config.port));
     Some(packets::datagram(from, to, bytemuck::bytes_of(&record)))
 }
 

@@ -10,6 +10,7 @@ use guideway_plan::NodeId;
 use super::liveness::Liveness;
 use super::peer_clock::{Exchange, PeerClock};
 use super::peer_probes::{Path, PathState};
+use super::transfers::{Pulled, Transfer};
 use super::{Engine, Inputs, PeerProbes, Program, Routes, Running, now, number};
 use crate::abi::{self, Flow, Hop, MAX_PEERS, flag};
 use crate::cluster_limits::ClusterShare;
@@ -43,18 +44,19 @@ pub(super) struct Peer {
     clock: PeerClock,
     /// When its last probe arrived, by any path.
     probed: Option<i64>,
-    /// Since when requests have failed.
-    failing: Option<i64>,
+    /// When it last said that its program runs.
+    ran: Option<i64>,
+    /// Whether the last request failed.
+    is_failing: bool,
     pub(super) is_connected: bool,
-    /// Whether this node has had all of the peer's flows, or has failed to reach it, since it loaded its program.
-    is_settled: bool,
+    pub(super) transfer: Transfer,
     pub(super) liveness: Liveness,
     pub(super) connections: Replica,
 }
 
 impl Peer {
     pub(super) fn start_over(&mut self) {
-        (self.cursor, self.is_settled) = (None, false);
+        (self.cursor, self.transfer) = (None, Transfer::default());
     }
 
     /// Takes the part of a response about the peer's proxy. Returns whether there is more.
@@ -63,6 +65,29 @@ impl Peer {
         status.auto_failed = proxied.auto_failed;
         self.connections.apply(proxied.connections);
         has_more
+    }
+
+    /// Classifies a response, before it moves the cursor.
+    fn progress(&self, header: &Header) -> Pulled {
+        if !header.has_more {
+            return Pulled::All;
+        }
+        let slot = |cursor: Option<Cursor>| cursor.map(|cursor| cursor.snapshot.unwrap_or(u32::MAX));
+        let is_ahead = slot(header.next) == Some(u32::MAX) || slot(header.next) > slot(self.cursor);
+        if self.cursor.is_some() && is_ahead {
+            Pulled::Part
+        } else {
+            Pulled::FirstPart
+        }
+    }
+
+    /// Whether it has just unloaded its program, as a node does that stops after it has left its addresses.
+    pub(super) fn has_just_stopped(&self) -> bool {
+        !self.status.is_running && self.ran.is_some_and(|at| now() < at + 2 * LOST)
+    }
+
+    pub(super) fn has_answered_since(&self, time: i64) -> bool {
+        self.answered > Some(time)
     }
 
     pub(super) fn was_heard_since(&self, time: i64) -> bool {
@@ -115,7 +140,7 @@ impl Inputs {
             status,
             answered: Some(now()),
             is_connected: true,
-            is_settled: true,
+            transfer: Transfer::Complete,
             ..Peer::default()
         };
         self.peers = peers.into_iter().map(|(node, status)| (node, peer(status))).collect();
@@ -202,40 +227,11 @@ impl Inputs {
         }
         let is_announced = self.cluster.addresses.contains_key(&address);
         let mut holders = (self.connected()).filter(|(_, status)| !is_announced || status.held.contains(&address));
-        !self.is_unsettled(flow.carrier) && holders.all(|(node, _)| node > own && number(node) != flow.carrier)
-    }
-
-    fn is_unsettled(&self, node: u32) -> bool {
-        let mut live = self.cluster.peers.iter().filter(|(_, member)| member.is_live);
-        live.any(|(other, _)| number(*other) == node && self.peers.get(other).is_none_or(|peer| !peer.is_settled))
+        !self.awaits_flows_of(flow.carrier) && holders.all(|(node, _)| node > own && number(node) != flow.carrier)
     }
 }
 
 impl Engine {
-    /// Whether the node may attract traffic: it has the flows of all live peers, and knows where second chances go.
-    pub(crate) fn is_ready(&self) -> bool {
-        let inputs = &self.inputs;
-        let is_settled = || {
-            !inputs
-                .cluster
-                .peers
-                .keys()
-                .any(|node| inputs.is_unsettled(number(*node)))
-        };
-        inputs.services.is_some() && (self.running.is_none() || is_settled())
-    }
-
-    /// Whether a peer's stream is current and has no snapshot under way. Without a table on both sides there are no flows to miss.
-    pub(crate) fn has_flows_of(&self, node: NodeId) -> bool {
-        if !self.inputs.config.replicates || !self.running.as_ref().is_some_and(Running::has_table) {
-            return true;
-        }
-        self.inputs.peers.get(&node).is_some_and(|peer| {
-            let is_complete = peer.cursor.is_some_and(|cursor| cursor.snapshot.is_none());
-            peer.is_connected && (is_complete || !peer.status.has_table)
-        })
-    }
-
     pub(super) fn synchronized_peers(&self) -> usize {
         let peers = self.inputs.peers.values().filter(|peer| peer.is_connected);
         peers
@@ -323,10 +319,16 @@ impl Engine {
         let (proxied, response) = response.and_then(stream::split_proxied).unzip();
         let (labels, response) = response.and_then(stream::split_labels).unzip();
         let (Some(proxied), Some((mut header, flows))) = (proxied, response.and_then(stream::decode_response)) else {
-            peer.is_settled |= now() >= *peer.failing.get_or_insert(asked) + LOST;
+            peer.transfer = peer.transfer.after(Pulled::Nothing { asked }, now());
+            if !std::mem::replace(&mut peer.is_failing, true) {
+                running.flows.stream.readers.forget_complete();
+            }
             return false;
         };
-        peer.failing = None;
+        peer.is_failing = false;
+        if header.status.is_running {
+            peer.ran = Some(now());
+        }
         let session_of = |cursor: Option<Cursor>| cursor.map(|cursor| cursor.session);
         let Some(offset) = peer.clock.offset(Exchange {
             session: session_of(header.next),
@@ -341,6 +343,11 @@ impl Engine {
         let is_new_session = session_of(peer.cursor) != session_of(header.next);
         if is_new_session && peer.cursor.is_some() {
             peer.restarted = Some(now());
+            running.flows.stream.readers.forget_complete();
+        }
+        let transfer = peer.transfer.after(peer.progress(&header), now());
+        if std::mem::replace(&mut peer.transfer, transfer) != transfer && transfer == Transfer::Complete {
+            running.flows.request_full_sweep();
         }
         if !is_new_session && peer.cursor.is_some() && header.floor > peer.floor {
             let window = running.program.kernel.windows.get(&number(node), 0);
@@ -362,10 +369,6 @@ impl Engine {
         let repairs = running.flows.merge(&mut running.program, &flows, offset, own);
         self.metrics.repairs.increment(repairs);
         running.flows.handovers.expect(Vec::new());
-        if !peer.is_settled && !header.has_more {
-            peer.is_settled = true;
-            running.flows.request_full_sweep();
-        }
         self.is_stale |= self.inputs.update_connections(now());
         self.reconcile(false);
         has_more

@@ -47,6 +47,15 @@ impl Engine {
         if let Some(error) = &running.update_error {
             found.insert(HostProblem::ProgramNotAttached, error.clone());
         }
+        let filtering = running.peer_probes.filtering_interface();
+        if let Some(interface) = filtering.and_then(|index| running.program.routes.host.interfaces.get(&index)) {
+            let message = format!(
+                "{RESETS}: the network of {} drops the packets that the nodes pass to each other, which have the clients' addresses; turn \
+                 port security or the source address check off for the nodes' ports",
+                interface.name
+            );
+            found.insert(HostProblem::SecondChanceUnavailable, message);
+        }
         if let Some(error) = &running.program.local_delivery.error {
             found.insert(HostProblem::SecondChanceUnavailable, format!("{RESETS}: {error}"));
         }
@@ -102,6 +111,15 @@ impl Running {
             );
             (HostProblem::SourceAddressBlocked, message)
         });
-        [records, isolated, blocked].into_iter().flatten()
+        let stalled = inputs.stalled_peer().filter(|_| self.has_table()).map(|node| {
+            let address = inputs.cluster.peers.get(&node).and_then(|member| member.address);
+            let message = format!(
+                "the flows of the node at {} do not arrive, so its connections would not survive on this one; allow TCP to its \
+                 peer.listen port, and check the load of both nodes",
+                address.map_or_else(|| "an unresolved name".to_owned(), |address| address.to_string())
+            );
+            (HostProblem::FlowTransferStalled, message)
+        });
+        [records, stalled, isolated, blocked].into_iter().flatten()
     }
 }

@@ -107,8 +107,11 @@ impl Running {
         let mut handed_over = inputs.handed_over();
         let has_tcp = handed_over.any(|(service, _)| service.names.socket.protocol == Protocol::Tcp);
         let probes_firewall = !probed.is_empty() && !inputs.cluster.ignores_firewall;
-        self.attachments
-            .set_egress(&mut self.program.kernel, has_tcp || probes_firewall);
+        self.attachments.set_egress(
+            &mut self.program.kernel,
+            &self.program.routes.netlink,
+            has_tcp || probes_firewall,
+        );
         Ok(())
     }
 
@@ -122,6 +125,10 @@ impl Running {
         (self.program.kernel.own_addresses).replace(own.map(|own| (abi::address(*own), 1)).collect())?;
         self.program.kernel.routes.replace(&self.program.routes.host.routes)?;
         self.program.program_peers(&self.peer_probes, inputs)?;
+        let guests = self.program.routes.guest_interfaces(inputs).into_iter();
+        (self.program.kernel.guest_interfaces).replace(guests.map(|index| (index, 1)).collect())?;
+        let ranked = self.peer_probes.ranked_peers(&mut self.program.routes, inputs);
+        self.program.kernel.ranked_peers.replace(ranked)?;
         self.program.program_sources()?;
         self.flows.handovers.is_used |= inputs.forwardable().any(|(service, _)| service.starts_in_proxy);
         self.has_cluster_limits = inputs.forwarded().any(|(service, pool)| {
@@ -179,7 +186,7 @@ impl Running {
                 + cookie_flags,
             default_ifindex: self.program.kernel.routes.default_interfaces(),
             first_turn: (self.flows.stream.session >> 32) as u32,
-            padding: 0,
+            rank: inputs.rank().0,
             home_ports,
             borrowed_ports,
             trace_until: self.traces.until,

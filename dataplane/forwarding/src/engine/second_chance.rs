@@ -1,13 +1,13 @@
 //! Where second chances go, and whether this node would get them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use guideway_plan::NodeId;
 
 use super::peer_probes::{Path, PathState};
 use super::{Engine, Inputs, PeerProbes, Routes};
-use crate::abi::Hop;
+use crate::abi::{Hop, MAX_PEERS};
 use crate::stream::Status;
 
 /// The peers that are to announce each BGP address. All nodes announce a new address within a moment, and the router rehashes with each
@@ -47,6 +47,7 @@ impl Engine {
         };
         let is_listener = |address| (inputs.cluster.addresses.get(&address)).is_some_and(|found| found.home.is_none());
         if running.program.local_delivery.error.is_some()
+            || running.peer_probes.filtering_interface().is_some()
             || running.bypass.bypassed().next().is_some()
             || running.peer_probes.isolated().any(|(address, _)| is_listener(address))
         {
@@ -54,7 +55,10 @@ impl Engine {
         }
         let families: BTreeSet<bool> = inputs.local.iter().map(IpAddr::is_ipv4).collect();
         let alive = (inputs.peers.iter()).filter(|(node, peer)| peer.is_connected || running.peer_probes.hears(**node));
-        let alive: Vec<&Status> = alive.map(|(_, peer)| &peer.status).collect();
+        let alive: Vec<&Status> = alive
+            .filter(|(_, peer)| !peer.has_just_stopped())
+            .map(|(_, peer)| &peer.status)
+            .collect();
         let mut is_reachable = |peer| {
             families
                 .iter()
@@ -78,7 +82,21 @@ impl PeerProbes {
         })
     }
 
-    /// The same among the peers that `is_candidate` selects.
+    /// The ways to the live peers, by the keys of `ranked_peers` in `bpf/maps.h`.
+    pub(super) fn ranked_peers(&self, routes: &mut Routes, inputs: &Inputs) -> BTreeMap<u32, Hop> {
+        let mut hops = BTreeMap::new();
+        for (node, rank) in inputs.peers.keys().map(|node| (*node, inputs.rank_of(*node))) {
+            for is_ipv4 in [true, false].into_iter().filter(|_| rank as usize <= MAX_PEERS) {
+                let (found, hop) = self.ring(routes, inputs, is_ipv4, None, |other, _| other == node);
+                if found > 0 {
+                    hops.insert(2 * rank + u32::from(!is_ipv4), hop);
+                }
+            }
+        }
+        hops
+    }
+
+    /// [`PeerProbes::second_chance`] among the peers that `is_candidate` selects.
     pub(super) fn ring(
         &self,
         routes: &mut Routes,
@@ -92,11 +110,12 @@ impl PeerProbes {
             if peer.status.is_running
                 && is_candidate(*node, &peer.status)
                 && let Some(hop) = routes.hop_to(&peer.status, is_ipv4, interface)
+                && !self.filters_sources(*node, hop.ifindex)
             {
                 let on = |interface| self.state(*node, Path::Segment(interface));
                 // A peer that has lost the clients' segment would pass packets on by a link where reverse path filters drop them.
                 let broken = interface.map(on).filter(|state| *state == PathState::Broken);
-                let is_alive = !peer.liveness.is_dead && (peer.is_connected || on(hop.ifindex) == PathState::Working);
+                let is_alive = !peer.liveness.is_absent && (peer.is_connected || on(hop.ifindex) == PathState::Working);
                 ring.extend(is_alive.then(|| (*node, hop, broken.unwrap_or_else(|| on(hop.ifindex)))));
             }
         }

@@ -202,8 +202,12 @@ impl Service {
 
     /// The active health check of an endpoint, which tells what its protocol is.
     pub(super) fn probe(&self, entry: u16) -> Option<&Probe> {
+        Some(&self.check(entry)?.probe)
+    }
+
+    pub(super) fn check(&self, entry: u16) -> Option<&Arc<guideway_plan::health::Check>> {
         match self.pool.as_ref()?.entries.get(usize::from(entry))? {
-            Entry::Endpoint { upstream, .. } => Some(&upstream.check.as_ref()?.probe),
+            Entry::Endpoint { upstream, .. } => upstream.check.as_ref(),
             Entry::Reject { .. } => None,
         }
     }

@@ -1,6 +1,7 @@
 //! Serves this node's side of the replication stream: a snapshot of the flow table, then its changes.
 
 use super::peers::is_open;
+use super::transfers::Readers;
 use super::{Program, now, random};
 use crate::abi::{Flow, flag};
 use crate::stream::{BATCH, Cursor, Log};
@@ -14,6 +15,7 @@ pub(super) struct StreamSource {
     pub(super) log: Log,
     /// When a peer last read a snapshot.
     pub(super) snapshot_read: Option<i64>,
+    pub(super) readers: Readers,
 }
 
 impl StreamSource {
@@ -22,6 +24,7 @@ impl StreamSource {
             session: random(),
             log: Log::default(),
             snapshot_read: None,
+            readers: Readers::new(now()),
         }
     }
 
@@ -58,6 +61,7 @@ impl StreamSource {
             }
             cursor.snapshot = (slot < used).then_some(slot);
         }
+        self.readers.note_response(cursor.snapshot.is_none(), now());
         (cursor, is_new)
     }
 }

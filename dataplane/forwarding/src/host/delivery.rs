@@ -14,7 +14,7 @@ use std::net::IpAddr;
 
 use guideway_netlink::{LOOPBACK, Netlink, family, host_prefix};
 use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL};
-use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteProtocol, RouteScope, RouteType};
+use netlink_packet_route::route::{RouteAttribute, RouteFlags, RouteMessage, RouteProtocol, RouteScope, RouteType};
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 
@@ -96,16 +96,39 @@ impl LocalDelivery {
              {RULE_PRIORITY}"
         ))
     }
+}
 
-    pub(crate) fn remove(&mut self, netlink: &Netlink) {
-        self.endpoints.clear();
-        self.set_addresses(netlink, BTreeSet::new());
-        for family in FAMILIES {
-            for own in rules(netlink, family).into_iter().flatten().filter(is_own) {
-                delete(netlink, RouteNetlinkMessage::DelRule(own));
+/// Removes the rules and routes of all three tables.
+pub(crate) fn remove_routing(netlink: &Netlink) -> io::Result<()> {
+    let tables = [TABLE, super::transparent::TABLE, super::probe_route::TABLE].map(RouteAttribute::Table);
+    let mut routes = Vec::new();
+    netlink.request_while(
+        RouteNetlinkMessage::GetRoute(RouteMessage::default()),
+        NLM_F_DUMP,
+        |message| {
+            if let RouteNetlinkMessage::NewRoute(route) = message
+                && tables.iter().any(|table| route.attributes.contains(table))
+            {
+                routes.push(route);
             }
+            true
+        },
+    )?;
+    for family in FAMILIES {
+        for own in rules(netlink, family).into_iter().flatten().filter(is_of_any_table) {
+            delete(netlink, RouteNetlinkMessage::DelRule(own));
         }
     }
+    for mut route in routes {
+        // The kernel refuses a request that has its own flags, such as `linkdown`.
+        route.header.flags = RouteFlags::empty();
+        delete(netlink, RouteNetlinkMessage::DelRoute(route));
+    }
+    Ok(())
+}
+
+fn is_of_any_table(rule: &RuleMessage) -> bool {
+    is_own(rule) || super::transparent::is_own(rule) || super::probe_route::is_own(rule)
 }
 
 /// Puts a rule ahead of the others, and removes it from where it was. Returns whether it was missing there.
@@ -126,9 +149,7 @@ pub(super) fn restore_rule(
 
 /// A priority ahead of the rules that are not Guideway's.
 pub(super) fn leading_priority(rules: &[RuleMessage]) -> u32 {
-    let others = rules
-        .iter()
-        .filter(|rule| !is_own(rule) && !super::transparent::is_own(rule) && !super::probe_route::is_own(rule));
+    let others = rules.iter().filter(|rule| !is_of_any_table(rule));
     let ahead = others.filter_map(|other| priority(other).checked_sub(1)).min();
     ahead.unwrap_or(RULE_PRIORITY).clamp(LOWEST_PRIORITY, RULE_PRIORITY)
 }

@@ -13,9 +13,9 @@ use netlink_packet_route::neighbour::{NeighbourAddress, NeighbourAttribute, Neig
 use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteProtocol, RouteScope, RouteType};
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 
-use super::delivery::{delete, restore_rule, rules};
+use super::delivery::{delete, restore_rule};
 
-const TABLE: u32 = 26_489;
+pub(super) const TABLE: u32 = 26_489;
 
 /// Addresses that are neither private nor any client's: of the deprecated 6to4 relays (RFC 7526), and for benchmarks (RFC 5180).
 const SOURCES: [IpAddr; 2] = [
@@ -49,17 +49,13 @@ pub(crate) fn install(netlink: &Netlink, source: IpAddr, interface: u32) -> io::
     }
 }
 
-/// Removes all that this process or an earlier one has installed.
-pub(crate) fn remove(netlink: &Netlink, interfaces: impl Iterator<Item = u32> + Clone) {
+pub(crate) fn remove_neighbours(netlink: &Netlink, interfaces: &[u32]) {
     for source in SOURCES {
-        let own = Vec::from_iter(rules(netlink, family(source)).into_iter().flatten().filter(is_own));
-        if own.is_empty() {
-            continue;
-        }
-        (own.into_iter()).for_each(|rule| delete(netlink, RouteNetlinkMessage::DelRule(rule)));
-        delete(netlink, RouteNetlinkMessage::DelRoute(route(source)));
-        for interface in interfaces.clone() {
-            delete(netlink, RouteNetlinkMessage::DelNeighbour(neighbour(source, interface)));
+        for interface in interfaces {
+            delete(
+                netlink,
+                RouteNetlinkMessage::DelNeighbour(neighbour(source, *interface)),
+            );
         }
     }
 }

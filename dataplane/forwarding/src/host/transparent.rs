@@ -15,7 +15,7 @@ use netlink_packet_route::{AddressFamily, IpProtocol, RouteNetlinkMessage};
 use super::delivery::{FAMILIES, add, default_route, delete, leading_priority, rules};
 use crate::abi::MARK_TRANSPARENT;
 
-const TABLE: u32 = 26_488;
+pub(super) const TABLE: u32 = 26_488;
 
 /// The packets that one rule delivers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

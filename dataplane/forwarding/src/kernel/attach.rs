@@ -7,10 +7,11 @@
 //! unless that would overtake a filter which the operator has put ahead of it.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::os::fd::AsFd;
 
-use aya::programs::tc::{NlOptions, SchedClassifierLink, TcAttachOptions, TcHandle, qdisc_add_clsact};
-use aya::programs::{Link, TcAttachType};
+use aya::programs::TcAttachType;
+use aya::programs::tc::{NlOptions, SchedClassifierLink, TcAttachOptions, TcHandle};
 use guideway_netlink::{Filter, Netlink};
 
 use super::{Kernel, LoadError, program, tcx};
@@ -68,13 +69,15 @@ impl Attachments {
                     tcx::detach(index, previous);
                 }
             }
-            attach(kernel, name, hook(index))?;
+            attachment.attach(kernel, netlink, hook(index))?;
             self.0.insert(index, attachment);
         }
         self.0.retain(|index, attachment| {
             let stays = *index == LOOPBACK || host.interfaces.contains_key(index);
             if !stays {
-                attachment.detach();
+                attachment.detach_tcx();
+                // The filters of an interface that no longer exists have gone with it.
+                let _is_gone = detach_all(netlink, *index).is_err();
             }
             stays
         });
@@ -99,13 +102,13 @@ impl Attachments {
     }
 
     /// Attaches the egress program, which only handovers and firewall probes need, to the interfaces in use, or detaches it.
-    pub(crate) fn set_egress(&mut self, kernel: &mut Kernel, is_wanted: bool) {
+    pub(crate) fn set_egress(&mut self, kernel: &mut Kernel, netlink: &Netlink, is_wanted: bool) {
         let used = (self.0.values_mut()).filter(|attachment| attachment.is_used && attachment.index != LOOPBACK);
         for attachment in used.filter(|attachment| attachment.has_egress != Some(is_wanted)) {
             attachment.has_egress = Some(is_wanted);
             if !is_wanted {
-                detach(&attachment.name, EGRESS);
-            } else if let Err(error) = attach(kernel, &attachment.name, EGRESS) {
+                let _is_gone = detach(netlink, attachment.index, EGRESS).is_err();
+            } else if let Err(error) = attachment.attach(kernel, netlink, EGRESS) {
                 // For example, another program has made an `ingress` qdisc, which has no egress hook.
                 attachment.has_egress = None;
                 tracing::warn!(
@@ -123,7 +126,7 @@ impl Attachments {
             let egress = (attachment.has_egress == Some(true)).then_some(EGRESS);
             for hook in [hook(*index)].into_iter().chain(egress) {
                 if own_filter(netlink, *index, hook)?.is_none() {
-                    attach(kernel, &attachment.name, hook)?;
+                    attachment.attach(kernel, netlink, hook)?;
                     restored += 1;
                 }
             }
@@ -139,8 +142,9 @@ impl Attachments {
         (self.0.get_mut(&index)).is_some_and(|attachment| attachment.move_first(kernel))
     }
 
-    pub(crate) fn detach(&mut self) {
-        std::mem::take(&mut self.0).values().for_each(Attachment::detach);
+    /// Detaches the TCX programs, which [`detach_all`] cannot find if something has deleted their filters.
+    pub(crate) fn detach_tcx(&self) {
+        self.0.values().for_each(Attachment::detach_tcx);
     }
 }
 
@@ -150,14 +154,37 @@ impl Attachment {
         self.tcx.is_some()
     }
 
-    /// The filter of an interface that no longer exists has gone with it.
-    fn detach(&self) {
+    fn detach_tcx(&self) {
         self.tcx.into_iter().for_each(|id| tcx::detach(self.index, id));
-        detach(&self.name, hook(self.index));
-        if self.has_egress == Some(true) {
-            detach(&self.name, EGRESS);
-        }
     }
+
+    fn attach(&self, kernel: &mut Kernel, netlink: &Netlink, (program_name, direction): Hook) -> Result<(), LoadError> {
+        let program = program(&mut kernel.object, program_name)?;
+        // If this fails for another reason than that the qdisc exists, so does the next step.
+        let _exists = netlink.add_clsact(self.index).is_err();
+        let previous = SchedClassifierLink::attached(&self.name, direction, PRIORITY, HANDLE, None)?;
+        let link = program.attach_to_link(previous).or_else(|_| {
+            let options = NlOptions {
+                priority: PRIORITY,
+                handle: HANDLE,
+                ..NlOptions::default()
+            };
+            program.attach_with_options(&self.name, direction, TcAttachOptions::Netlink(options))
+        })?;
+        // The link holds no resource, and dropping it would remove the filter.
+        std::mem::forget(program.take_link(link)?);
+        Ok(())
+    }
+}
+
+/// Removes the programs of any Guideway process from an interface, and the qdisc if one of them has added it.
+pub(crate) fn detach_all(netlink: &Netlink, index: u32) -> io::Result<()> {
+    if let Some(program) = own_filter(netlink, index, hook(index))?.and_then(|filter| filter.program) {
+        tcx::detach(index, program);
+    }
+    detach(netlink, index, hook(index))?;
+    detach(netlink, index, EGRESS)?;
+    netlink.remove_own_clsact(index)
 }
 
 /// Attaches ahead of all TCX programs, and returns the program's ID.
@@ -170,7 +197,7 @@ fn attach_tcx(kernel: &mut Kernel, index: u32) -> Option<u32> {
     Some(id)
 }
 
-fn own_filter(netlink: &Netlink, index: u32, (_, direction): Hook) -> Result<Option<Filter>, LoadError> {
+fn own_filter(netlink: &Netlink, index: u32, (_, direction): Hook) -> io::Result<Option<Filter>> {
     let mut filters = netlink.filters(index, direction == TcAttachType::Egress)?.into_iter();
     Ok(filters.find(|filter| (filter.priority, filter.handle) == (PRIORITY, HANDLE_MINOR)))
 }
@@ -182,25 +209,9 @@ fn hook(index: u32) -> Hook {
     }
 }
 
-fn detach(name: &str, (_, direction): Hook) {
-    let link = SchedClassifierLink::attached(name, direction, PRIORITY, HANDLE, None);
-    let _detached = link.is_ok_and(|link| link.detach().is_ok());
-}
-
-fn attach(kernel: &mut Kernel, name: &str, (program_name, direction): Hook) -> Result<(), LoadError> {
-    let program = program(&mut kernel.object, program_name)?;
-    // If this fails for another reason than that the qdisc exists, so does the next step.
-    let _exists = qdisc_add_clsact(name).is_err();
-    let previous = SchedClassifierLink::attached(name, direction, PRIORITY, HANDLE, None)?;
-    let link = program.attach_to_link(previous).or_else(|_| {
-        let options = NlOptions {
-            priority: PRIORITY,
-            handle: HANDLE,
-            ..NlOptions::default()
-        };
-        program.attach_with_options(name, direction, TcAttachOptions::Netlink(options))
-    })?;
-    // The link holds no resource, and dropping it would remove the filter.
-    std::mem::forget(program.take_link(link)?);
-    Ok(())
+fn detach(netlink: &Netlink, index: u32, hook @ (_, direction): Hook) -> io::Result<()> {
+    match own_filter(netlink, index, hook)? {
+        Some(filter) => netlink.delete_filter(index, direction == TcAttachType::Egress, &filter),
+        None => Ok(()),
+    }
 }

@@ -35,6 +35,22 @@ pub(super) async fn ask(cx: Context<'_>, settings: Option<&TlsProbe>) -> Result<
     Ok(answer)
 }
 
+/// The server's message if it rejects the connection before any authentication, as `pg_hba.conf` does.
+pub(super) async fn rejection(cx: Context<'_>, settings: &TlsProbe) -> Result<Option<String>, Failure> {
+    let mut connection = Connection {
+        stream: connect(cx, Some(settings)).await?,
+        target: cx.target,
+    };
+    connection.start(&cx.credentials.login).await?;
+    let reply = connection.receive().await?;
+    connection.stream.shutdown().await.ok();
+    match reply {
+        Ok(_) => Ok(None),
+        Err((code, text)) if is_denial(&code, &text) => Ok(Some(text)),
+        Err((_, text)) => Err(invalid(cx.target, text)),
+    }
+}
+
 async fn connect(cx: Context<'_>, settings: Option<&TlsProbe>) -> Result<Box<dyn Stream>, Failure> {
     let (target, mut stream) = (cx.target, cx.connect(false).await?);
     let Some(settings) = settings else {
@@ -63,12 +79,18 @@ struct Connection {
 type Reply = Result<Message, (String, String)>;
 
 impl Connection {
+    async fn start(&mut self, login: &Login) -> Result<(), Failure> {
+        let parameters = [
+            ("user", login.user()),
+            ("database", login.database.as_deref().unwrap_or("postgres")),
+        ];
+        self.send(|out| frontend::startup_message(parameters, out)).await
+    }
+
     /// Returns the reason if the server denies the login.
     async fn log_in(&mut self, login: &Login) -> Result<Option<String>, Failure> {
         let (target, user, password) = (self.target, login.user(), &*login.password);
-        let database = login.database.as_deref().unwrap_or("postgres");
-        self.send(|out| frontend::startup_message([("user", user), ("database", database)], out))
-            .await?;
+        self.start(login).await?;
         let (mut scram, mut is_verified) = (None, true);
         loop {
             match self.receive().await? {

@@ -19,6 +19,8 @@ const MAX_POOLED: usize = 256;
 /// Creates sockets and pools them between probes.
 pub(crate) struct Sockets {
     pub(super) sources: Sources,
+    /// The source port, or 0 for any.
+    port: u16,
     pool: Mutex<Pool>,
 }
 
@@ -33,7 +35,17 @@ impl Sockets {
     pub(crate) fn new(sources: Sources) -> Sockets {
         Sockets {
             sources,
+            port: 0,
             pool: Mutex::default(),
+        }
+    }
+
+    /// For one connection at a time from an address and port.
+    pub(super) fn bound_to(source: SocketAddr) -> Sockets {
+        let ip = Some(source.ip());
+        Sockets {
+            port: source.port(),
+            ..Sockets::new(Sources { v4: ip, v6: ip })
         }
     }
 
@@ -59,7 +71,7 @@ impl Sockets {
         let socket = Socket::new(Domain::for_address(target), Type::STREAM.nonblocking(), None)?;
         socket.set_linger(Some(Duration::ZERO))?;
         if let Some(from) = self.sources.for_target(target) {
-            socket.bind(&SocketAddr::new(from, 0).into())?;
+            socket.bind(&SocketAddr::new(from, self.port).into())?;
         }
         Ok(socket.into())
     }

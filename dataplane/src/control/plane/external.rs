@@ -169,4 +169,12 @@ impl ExternalReporter {
         let entries = (0..).take(pool.entries.len()).filter(|entry| is_avoided(*entry));
         entries.filter_map(|entry| pool.address(entry)).collect()
     }
+
+    /// The clients that avoid an endpoint of a pool by themselves, each with that endpoint.
+    pub fn client_ejections(&self, pool: &Pool) -> Vec<(std::net::IpAddr, SocketAddr)> {
+        self.shared
+            .ejections
+            .of_clients
+            .in_pool(&pool.id, self.shared.clock.now())
+    }
 }

@@ -13,7 +13,7 @@ use crate::state::limits::masked;
 /// The number of independently locked shards.
 const SHARDS: usize = 16;
 
-/// The flow counts of one listener. At a limit, new flows are refused and existing ones stay.
+/// The flow counts of one listener.
 #[derive(Debug)]
 pub(crate) struct FlowCounts {
     flows: AtomicU64,
@@ -58,6 +58,13 @@ impl FlowCounts {
         drop(clients);
         self.flows.fetch_sub(1, Ordering::AcqRel);
         false
+    }
+
+    pub(crate) fn is_client_full(&self, source: IpAddr, limits: Limits) -> bool {
+        let client = masked(source, limits.client);
+        self.shard(client)
+            .get(&client)
+            .is_some_and(|count| *count >= limits.per_client)
     }
 
     /// Removes a flow from the counts. `prefix` must be the one under which it was admitted.

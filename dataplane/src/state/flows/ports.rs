@@ -63,6 +63,13 @@ impl Lease {
     }
 }
 
+fn unspecified(endpoint: SocketAddr) -> IpAddr {
+    match endpoint {
+        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    }
+}
+
 impl Ports {
     /// Uses the host's ephemeral port range.
     pub(crate) fn of_this_machine() -> Ports {
@@ -89,10 +96,7 @@ impl Ports {
         source: Option<IpAddr>,
         hash: u64,
     ) -> Result<(OwnedFd, Lease), Errno> {
-        let source = source.unwrap_or(match endpoint {
-            SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-            SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
-        });
+        let source = source.unwrap_or(unspecified(endpoint));
         let mut foreign = Vec::new();
         let mut outcome = Err(Errno::ADDRINUSE);
         while foreign.len() < TRIES {
@@ -119,6 +123,14 @@ impl Ports {
             self.release(endpoint, lease);
         }
         outcome
+    }
+
+    /// Whether few ports toward an endpoint are left, with `flows` flows in all. A flow must give way before the last one is taken, because
+    /// io_uring closes its socket later.
+    pub(crate) fn are_scarce(&self, endpoint: SocketAddr, source: Option<IpAddr>, flows: u64) -> bool {
+        let usable = (self.range.len() - self.range.len() / 64).saturating_sub(self.reserved.len());
+        let route = (source.unwrap_or(unspecified(endpoint)), endpoint);
+        flows >= usable as u64 && self.shard(route).get(&route).is_some_and(|set| set.leased() >= usable)
     }
 
     /// [`Ports::connect`] from a client's address. Each client has its own ports, so the kernel's refusal finds those in use.

@@ -81,6 +81,8 @@ impl Ejections {
         let expects_replies = check.trust.load(Relaxed) > 0;
         if (record.evidence).is_conclusive(record.passive.consecutive, expects_replies, now) {
             self.eject(check, record, EjectionCause::NotAccepting, now);
+        } else if let Some(client) = (record.evidence).lone_client(record.passive.consecutive, expects_replies, now) {
+            self.eject_for_client(check, record, client, now);
         }
     }
 }

@@ -56,7 +56,9 @@ pub(super) fn run(shared: &Shared) {
         let (wanted, stopping) = (mailbox.wanted.clone(), mailbox.stopping);
         drop(mailbox);
         if stopping {
-            return leases.apply(&BTreeMap::new());
+            leases.apply(&BTreeMap::new());
+            let _stays = leases.netlink.is_some_and(|netlink| netlink.remove_anchors().is_err());
+            return;
         }
         if Instant::now() >= next_round {
             next_round = Instant::now() + RENEWAL;

@@ -50,7 +50,7 @@ impl Netlink {
         self.request(RouteNetlinkMessage::NewAddress(message), flags, drop)
     }
 
-    /// Adds [`ANCHOR`] for good.
+    /// Adds [`ANCHOR`], without a lease.
     pub(crate) fn anchor(&self, interface: u32) -> io::Result<()> {
         let mut message = address_message(interface, ANCHOR.into());
         message.header.scope = AddressScope::Host;

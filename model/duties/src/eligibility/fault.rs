@@ -28,6 +28,8 @@ pub enum Fault {
     SourceBlocked(String),
     /// Other nodes hold all of this node's NAT source addresses of the listener's family.
     NoSource,
+    /// It has started without the flows of a live peer.
+    NoFlows,
 }
 
 /// The faults of the links and the BPF program that one address depends on.
@@ -52,6 +54,7 @@ impl Fault {
             Fault::NoCarrier(_) | Fault::Isolated(_) => "NAT needs one of its links, which has failed",
             Fault::Unreachable(_) | Fault::SourceBlocked(_) => "no endpoint of a route answers it",
             Fault::NoSource => "other nodes hold its NAT source addresses",
+            Fault::NoFlows => "it lacks the flows of another node",
         }
     }
 
@@ -83,7 +86,7 @@ impl fmt::Display for Fault {
             Fault::Unreachable(route) => write!(f, "no endpoint of route {route} answers its probes any more"),
             Fault::Isolated(address) => write!(f, "NAT needs the interface of {address}, where it hears no other node"),
             Fault::SourceBlocked(route) => write!(f, "no endpoint of route {route} answers its NAT source address"),
-            Fault::NoLeader | Fault::NoLease | Fault::Stalled | Fault::Bypassed | Fault::NoSource => {
+            Fault::NoLeader | Fault::NoLease | Fault::Stalled | Fault::Bypassed | Fault::NoSource | Fault::NoFlows => {
                 f.write_str(self.summary())
             }
         }

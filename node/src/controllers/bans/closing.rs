@@ -1,15 +1,16 @@
-//! Closes this node's sessions that a Ban with `closeSessions` covers, in both data paths.
+//! Closes this node's sessions that a Ban with `closeSessions` covers, in both data paths and in old processes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_dataplane::{CloseReason, DataPlane};
 use guideway_plan::ban::BanTable;
-use guideway_plan::session::{SessionRow, SessionState};
+use guideway_plan::session::{LocalSessionId, SessionRow, SessionState};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::data_path::DataPath;
+use crate::system::old_processes::{AllSessions, Close, Process};
 
 /// Scans after the last change. Later ones find the sessions that this node has taken over from a lost node or an old process.
 const SCANS: u32 = 10;
@@ -32,7 +33,7 @@ pub(super) async fn run(data_path: &DataPath, mut tables: watch::Receiver<Arc<Ba
             continue;
         }
         scans -= 1;
-        let closed = data_path.block_on_sessions(move |data_plane| close(data_plane, &table));
+        let closed = data_path.block_on_all_sessions(move |sessions| close(sessions, &table));
         if let Some(sessions) = closed.await.filter(|sessions| *sessions > 0) {
             tracing::info!(sessions, "closed the sessions of banned clients");
         }
@@ -40,14 +41,17 @@ pub(super) async fn run(data_path: &DataPath, mut tables: watch::Receiver<Arc<Ba
     }
 }
 
-fn close(data_plane: &DataPlane, table: &BanTable) -> usize {
-    let mut ids = Vec::new();
-    data_plane.visit_sessions(|row| {
+fn close(sessions: AllSessions<'_>, table: &BanTable) -> usize {
+    let mut banned: BTreeMap<Process, Vec<LocalSessionId>> = BTreeMap::new();
+    sessions.visit(|process, row| {
         if !is_unread(&row) && table.is_banned(&row.listener, row.client.ip()) {
-            ids.push(row.id);
+            banned.entry(process).or_default().push(row.id);
         }
     });
-    data_plane.close_sessions(&ids, CloseReason::Banned).found
+    banned
+        .iter()
+        .map(|(process, ids)| sessions.close(*process, Close::Ban(ids)))
+        .sum()
 }
 
 /// Such a session may be waiting for a PROXY header that names another client. Admission control is still ahead of it.

@@ -8,18 +8,21 @@ use guideway_duties::rebalance::CloseOrder;
 use guideway_plan::session::{LocalSessionId, SessionRow};
 
 use super::work::Work;
+use crate::system::old_processes::Process;
 
 /// What a scan keeps of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Candidate {
+    pub(super) process: Process,
     pub(super) id: LocalSessionId,
     pub(super) order: CloseOrder,
     pub(super) bytes: [u64; 2],
 }
 
 impl Candidate {
-    pub(super) fn of(row: &SessionRow) -> Candidate {
+    pub(super) fn of(process: Process, row: &SessionRow) -> Candidate {
         Candidate {
+            process,
             id: row.id,
             order: CloseOrder::of(row),
             bytes: row.bytes,
@@ -36,17 +39,18 @@ impl Candidate {
 
 /// Since when each answered session of the last scan has had its byte counts. In the kernel a keepalive restarts the idle time too.
 #[derive(Debug, Default)]
-pub(super) struct Candidates(BTreeMap<LocalSessionId, ([u64; 2], Instant)>);
+pub(super) struct Candidates(BTreeMap<(Process, LocalSessionId), ([u64; 2], Instant)>);
 
 impl Candidates {
     /// Those of a scan's sessions that `work` closes now.
     pub(super) fn select(&mut self, mut found: Vec<Candidate>, work: &Work, now: Instant) -> Vec<Candidate> {
         let before = std::mem::take(&mut self.0);
         for candidate in found.iter_mut().filter(|candidate| candidate.order.is_answered) {
-            let known = before.get(&candidate.id).filter(|(bytes, _)| *bytes == candidate.bytes);
+            let key = (candidate.process, candidate.id);
+            let known = before.get(&key).filter(|(bytes, _)| *bytes == candidate.bytes);
             let idle = (known.map_or(Duration::ZERO, |(_, since)| now - *since)).max(candidate.order.idle);
             candidate.order.idle = idle;
-            (self.0).insert(candidate.id, (candidate.bytes, now.checked_sub(idle).unwrap_or(now)));
+            (self.0).insert(key, (candidate.bytes, now.checked_sub(idle).unwrap_or(now)));
         }
         found.retain(|candidate| work.closes_all || candidate.as_idle(work.min_idle).is_some());
         found
@@ -63,6 +67,7 @@ pub(super) mod tests {
 
     pub(in super::super) fn candidate(index: u32, is_answered: bool, idle: Duration) -> Candidate {
         Candidate {
+            process: None,
             id: LocalSessionId {
                 protocol: Protocol::Tcp,
                 seat: 0,

@@ -6,11 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsFd;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use guideway_consensus::Consensus;
-use socket2::{Domain, Socket, Type};
+use socket2::{Domain, SockRef, Socket, Type};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -94,6 +95,13 @@ impl ApiAddresses {
     }
 }
 
+/// Lets a listener's connections send after their floating address has left the node. They then continue by second chances, or the new owner
+/// resets them; otherwise a watch would stay open and silent.
+pub(crate) fn outlast_moves(listener: &impl AsFd) {
+    // It needs CAP_NET_ADMIN, without which the node has no floating address.
+    let _is_unprivileged = SockRef::from(listener).set_ip_transparent_v4(true).is_err();
+}
+
 fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
     socket.set_reuse_address(true)?;
@@ -102,6 +110,7 @@ fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     // IP_FREEBIND applies to IPv6 sockets too.
     socket.set_freebind_v4(true)?;
     keepalive::enable(&socket)?;
+    outlast_moves(&socket);
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
     TcpListener::from_std(socket.into())

@@ -8,6 +8,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use guideway_consensus::Consensus;
 use guideway_plan::NodeId;
+use guideway_state::State;
 use tokio::task::spawn_blocking;
 
 use crate::data_path::forwarding::Forwarding;
@@ -34,7 +35,7 @@ pub(crate) async fn run(consensus: Consensus, forwarding: Arc<Forwarding>) {
             Some(peer) = pulls.next() => drop(busy.remove(&peer)),
             _ = ticks.tick(), if is_any_due => {
                 let state = states.borrow().state.clone();
-                if state.address_pools().next().is_some() || forwarding.has_routes() {
+                if is_needed(&state, &forwarding) {
                     let idle = state.serving_nodes().map(|(peer, _)| peer).filter(|peer| busy.insert(*peer));
                     pulls.extend(idle.map(|peer| catch_up(&consensus, &forwarding, peer)));
                 } else if pulls.is_empty() {
@@ -43,6 +44,10 @@ pub(crate) async fn run(consensus: Consensus, forwarding: Arc<Forwarding>) {
             }
         }
     }
+}
+
+pub(super) fn is_needed(state: &State, forwarding: &Forwarding) -> bool {
+    state.address_pools().next().is_some() || forwarding.has_routes()
 }
 
 /// Pulls until the peer has nothing more, and returns it.

@@ -94,7 +94,7 @@ fn consensus_config(
         incarnation,
         figures: Arc::new(move || {
             let phase = stats_phase.borrow().clone();
-            phase.stats(&sources, old_processes::sessions(&data_dir).iter().sum())
+            phase.stats(&sources, old_processes::processes(&data_dir).values().sum())
         }),
         answers: Arc::new(move |request| server.answer(request)),
         ledger: Arc::new(move || {

@@ -97,6 +97,14 @@ fn start_traffic_controllers(
         traffic.floating.view(),
     ));
     servers.spawn(forwarding::replication::run(consensus.clone(), forwarding.clone()));
+    if !startup.is_upgrade {
+        let (data_path, readiness) = (planes.data_path.clone(), telemetry.readiness.clone());
+        servers.spawn(forwarding::transfers::await_flows(
+            consensus.clone(),
+            data_path,
+            readiness,
+        ));
+    }
     servers.spawn(forwarding::outlast_old_processes(
         forwarding.clone(),
         config.data_dir.clone(),

@@ -61,7 +61,13 @@ pub(super) fn start(
         forwarding: forwarding.clone(),
         parts: parts.clone(),
     }));
-    let data_path = DataPath::new(consensus, member.plan.clone(), data_plane.clone(), forwarding.clone());
+    let data_path = DataPath::new(
+        consensus,
+        &config.data_dir,
+        member.plan.clone(),
+        data_plane.clone(),
+        forwarding.clone(),
+    );
     // Before the first plan, so that a restart admits no banned client.
     data_path.set_bans(bans::table(&data_path.state(), consensus.agreed_time()));
     startup

@@ -251,7 +251,8 @@ fn start(origin: &Origin, request: &Request) -> Result<Successor, OldProcessErro
     if std::process::id() == 1 {
         return Err(OldProcessError::IsInit);
     }
-    if old_processes::sessions(&origin.data_dir).len() >= MAX_OLD_PROCESSES {
+    // This process is among them already.
+    if old_processes::processes(&origin.data_dir).len() > MAX_OLD_PROCESSES {
         return Err(OldProcessError::TooManyOldProcesses);
     }
     let binary = request.binary.as_ref().unwrap_or(&origin.binary);

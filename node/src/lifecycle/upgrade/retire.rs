@@ -11,9 +11,9 @@ use guideway_admin::control::{self, LeaseRequest};
 use guideway_dataplane::DataPlane;
 use guideway_system::text::duration;
 
-use crate::data_path::LeasePublisher;
+use crate::data_path::{DataPath, LeasePublisher};
 use crate::lifecycle::{Node, stop};
-use crate::system::old_processes::Registration;
+use crate::system::old_processes::{self, Registration};
 
 /// How often the remaining sessions are counted, and their leases renewed.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -43,7 +43,6 @@ impl Node {
         let request = Arc::new(LeaseRequest {
             routes: routes.unwrap_or_default(),
         });
-        self.data_path.release_data_plane().await;
         self.forwarding.forwarder.stop();
         let relayed = async {
             let mut known = 0;
@@ -63,8 +62,10 @@ impl Node {
         tokio::select! {
             () = relayed => {}
             never = renew_leases(data_dir, &request, &leases) => match never {},
+            never = take_requests(registration.as_ref(), &self.data_path) => match never {},
             () = interrupted => {}
         }
+        self.data_path.release_data_plane().await;
         let report = stop::drain(data_plane, Duration::ZERO).await;
         self.syslog.flush().await;
         tracing::info!(sessions_closed = report.closed, "the old process exits");
@@ -74,6 +75,28 @@ impl Node {
 fn routes_with_sessions(data_plane: &DataPlane) -> BTreeSet<String> {
     let sessions = data_plane.sessions(|_| true).found;
     sessions.iter().map(|row| row.route.to_string()).collect()
+}
+
+/// Lists and closes sessions for the Drains and Bans of the process that runs the node. That one asks again after a failure.
+async fn take_requests(registration: Option<&Registration>, data_path: &DataPath) -> Infallible {
+    let Some(registration) = registration else {
+        return std::future::pending().await;
+    };
+    loop {
+        match registration
+            .listener
+            .accept()
+            .await
+            .and_then(|(stream, _)| stream.into_std())
+        {
+            Ok(stream) => drop(
+                data_path
+                    .block_on_sessions(|data_plane| old_processes::respond(stream, data_plane))
+                    .await,
+            ),
+            Err(_) => tokio::time::sleep(INTERVAL).await,
+        }
+    }
 }
 
 /// This process has left Raft, so its leases on single writers come from the one that runs the node.

@@ -65,6 +65,7 @@ impl FlowTable {
         }
         let reason = match (flow.has(flag::REDISPATCHED), flow.is_tcp()) {
             (true, true) => Reason::ConnectFailed,
+            (_, false) if flow.has(flag::EVICTED) => Reason::IdleTimeout,
             (_, false) => Reason::EndpointGone,
             (false, true) if flow.has(flag::FIN[FROM_CLIENT]) => lifetime::ending(flow).unwrap_or(Reason::ClientFin),
             (false, true) => lifetime::ending(flow).unwrap_or(Reason::ClientRst),

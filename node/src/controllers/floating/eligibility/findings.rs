@@ -125,11 +125,15 @@ fn has_lost_sources(data_path: &DataPath, view: &View, is_ipv4: bool) -> bool {
 }
 
 fn find_faults(data_path: &DataPath, view: &View, targets: &[Target], probes: &Probes) -> BTreeMap<IpAddr, Findings> {
-    let is_bypassed = data_path
-        .forwarding()
-        .forwarder
-        .host_problems()
-        .contains_key(&HostProblem::ProgramBypassed);
+    let problems = data_path.forwarding().forwarder.host_problems();
+    let of_program = [
+        problems
+            .contains_key(&HostProblem::ProgramBypassed)
+            .then_some(Fault::Bypassed),
+        problems
+            .contains_key(&HostProblem::FlowTransferStalled)
+            .then_some(Fault::NoFlows),
+    ];
     // A source address serves every NAT listener, and a listener needs its node's source address, so they all move together.
     let mut nat = data_path.plan().map(|plan| nat_listeners(&plan)).unwrap_or_default();
     nat.extend(data_path.state().source_addresses().into_keys());
@@ -145,7 +149,7 @@ fn find_faults(data_path: &DataPath, view: &View, targets: &[Target], probes: &P
     let mut found = BTreeMap::new();
     for address in view.reports.keys() {
         let links = links.iter().flatten().filter(|_| nat.contains(address)).cloned();
-        let faults: BTreeSet<Fault> = links.chain(is_bypassed.then_some(Fault::Bypassed)).collect();
+        let faults: BTreeSet<Fault> = links.chain(of_program.iter().flatten().cloned()).collect();
         found.insert(
             *address,
             Findings {
