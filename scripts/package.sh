@@ -94,8 +94,8 @@ tarball() {
   install -D "$binary" "$root/bin/guideway"
   cp --recursive "$work/share" "$root"
   install -D -m 644 -t "$root/lib/systemd/system" deploy/systemd/guideway.service
-  install -D -m 644 -t "$root/lib/sysctl.d" deploy/sysctl/50-guideway.conf
-  cp --recursive --no-preserve=mode deploy/fail2ban "$root/share/doc/guideway/examples"
+  install -D -m 644 -t "$root/lib/sysctl.d" deploy/sysctl/00-guideway.conf
+  cp --recursive --no-preserve=mode deploy/{fail2ban,needrestart} "$root/share/doc/guideway/examples"
   install -m 644 LICENSE "$root/share/doc/guideway"
   tar -C "$work" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" -cf - "$name" |
     gzip "-${level}n" >"$out/$name.tar.gz"
@@ -110,9 +110,9 @@ system_files() {
   chmod 755 "$root/usr/bin/guideway"
   cp --recursive "$work/share" "$root/usr"
   sed 's#/usr/local/bin/#/usr/bin/#g' deploy/systemd/guideway.service >"$root/$2/guideway.service"
-  install -D -m 644 -t "$root/usr/lib/sysctl.d" deploy/sysctl/50-guideway.conf
+  install -D -m 644 -t "$root/usr/lib/sysctl.d" deploy/sysctl/00-guideway.conf
   mkdir -p "$root/etc"
-  cp --recursive --no-preserve=mode deploy/fail2ban "$root/etc"
+  cp --recursive --no-preserve=mode deploy/{fail2ban,needrestart} "$root/etc"
 }
 
 deb_files() {
@@ -137,7 +137,8 @@ deb() {
   control=${control/@VERSION@/"$deb_version"}
   control=${control/@ARCHITECTURE@/"$architecture"}
   echo "${control/@MAINTAINER@/"$maintainer"}" >"$root/DEBIAN/control"
-  printf '%s\n' /etc/fail2ban/{action,filter}.d/guideway.conf 'remove-on-upgrade /etc/logrotate.d/guideway' >"$root/DEBIAN/conffiles"
+  printf '%s\n' /etc/fail2ban/{action,filter}.d/guideway.conf /etc/needrestart/conf.d/guideway.conf \
+    'remove-on-upgrade /etc/logrotate.d/guideway' >"$root/DEBIAN/conffiles"
   (cd "$root" && find lib usr -type f -print0 | sort --zero-terminated | xargs --null md5sum >DEBIAN/md5sums)
   package=$out/guideway_${deb_version}_$architecture.deb
   dpkg-deb --root-owner-group -Zgzip "-z$level" --build "$root" "$package" >/dev/null

@@ -66,7 +66,7 @@ fn the_tarball_unpacks_into_a_prefix() {
     );
     for file in [
         "lib/systemd/system/guideway.service",
-        "lib/sysctl.d/50-guideway.conf",
+        "lib/sysctl.d/00-guideway.conf",
         "share/bash-completion/completions/guideway",
         "share/doc/guideway/LICENSE",
         "share/doc/guideway/operations/README.md",

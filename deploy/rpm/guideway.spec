@@ -23,9 +23,10 @@ cp -a %{guideway_root}/. %{buildroot}
 %files
 /usr/bin/guideway
 /usr/lib/systemd/system/guideway.service
-/usr/lib/sysctl.d/50-guideway.conf
+/usr/lib/sysctl.d/00-guideway.conf
 /usr/lib/firewalld/services/guideway.xml
 %config(noreplace) /etc/fail2ban/*/guideway.conf
+%config(noreplace) /etc/needrestart/conf.d/guideway.conf
 /usr/share/doc/guideway
 /usr/share/guideway
 /usr/share/man/man1/*
@@ -38,7 +39,11 @@ cp -a %{guideway_root}/. %{buildroot}
 [ -d /run/systemd/system ] || exit 0
 systemctl --system daemon-reload >/dev/null || true
 if [ "$1" = 1 ]; then
-  sed -n 's/^\([a-z][^ ]*\) = .*/--prefix=\1/p' /usr/lib/sysctl.d/50-guideway.conf | xargs /lib/systemd/systemd-sysctl || true
+  # Applies a setting only while it has the kernel's default, so that none is lowered. A container may refuse them.
+  for default in 'net/ipv4/ip_local_port_range:32768.60999' 'net/core/rmem_max:212992' \
+    'net/ipv4/neigh/default/gc_thresh3:1024' 'net/ipv6/neigh/default/gc_thresh3:1024'; do
+    if grep -qsx "${default#*:}" "/proc/sys/${default%%:*}"; then /lib/systemd/systemd-sysctl --prefix="${default%%:*}" || true; fi
+  done
 fi
 if [ -e /etc/systemd/system/guideway.service ] && [ ! -L /etc/systemd/system/guideway.service ]; then
   echo 'guideway: /etc/systemd/system/guideway.service overrides the unit of this package, so the service was left alone.' >&2
@@ -51,6 +56,7 @@ fi
 %preun
 if [ "$1" = 0 ] && [ -d /run/systemd/system ]; then
   systemctl --system disable --now guideway.service || true
+  guideway restore-host || true
 fi
 
 %postun

@@ -120,6 +120,18 @@ failed_upgrade() {
   if [[ -e /test/1.rpm ]]; then hands_over systemctl reload guideway; else hands_over dpkg --configure guideway; fi
 }
 
+# The node waits for the open connection, so systemd must wait for the node.
+stop_after_a_reload() {
+  systemctl stop guideway 3>&- &
+  eventually 30 sh -c 'journalctl --unit guideway | grep "shutting down"'
+  echoes
+  exec 3>&-
+  wait $!
+  [[ $(property Result) == success && $(journalctl --unit guideway) == *' stopped '*sessions_ended=1* ]]
+  systemctl start guideway
+  echo 'ok: a stop after a reload is graceful'
+}
+
 watchdog() {
   eventually 40 differs WatchdogTimestampMonotonic "$(property WatchdogTimestampMonotonic)"
   echo 'ok: the new process feeds the watchdog'
@@ -139,9 +151,8 @@ backup_and_support_bundle() {
   echo 'ok: scheduled backups and support bundles work in the sandbox'
 }
 
-# Without qdiscs: the empty clsact stays, because other programs share it.
 network() {
-  ip -brief address && ip rule && ip route show table all && ip neighbour show proxy && tc filter show dev data ingress &&
+  tc qdisc show && ip -brief address && ip rule && ip route show table all && ip neighbour show proxy && tc filter show dev data ingress &&
     tc filter show dev data egress && tc filter show dev lo ingress && tc filter show dev lo egress
 }
 
@@ -161,15 +172,25 @@ purge_while_forwarding() {
   guideway expose forwarded --port 7 --to 192.0.2.5:7007 --check none --forwarding NAT || true
   eventually 30 has_program
   eventually 30 sh -c 'ip address | grep 192.0.2.100/'
+  # A node that was killed cannot clean up by itself.
+  systemctl kill --signal=KILL guideway
+  systemctl stop guideway
+  systemctl reset-failed
   purge
   eventually 5 has_network "$before"
   [[ ! -L /etc/systemd/system/multi-user.target.wants/guideway.service ]]
-  echo 'ok: no address, rule, route or filter is left'
+  echo 'ok: no address, rule, route, qdisc or filter is left'
 }
 
 under_systemd() {
+  echo 'net.core.somaxconn = 65535' >/etc/sysctl.d/10-tuning.conf
+  /lib/systemd/systemd-sysctl --prefix=net.core.somaxconn
   install_and_init
   [[ $(</proc/sys/net/ipv4/ip_local_port_range) == 10240*65535 ]]
+  echo 'net.ipv4.ip_local_port_range = 1024 65535' >>/etc/sysctl.d/10-tuning.conf
+  /lib/systemd/systemd-sysctl --prefix=net.core.somaxconn --prefix=net.ipv4.ip_local_port_range
+  [[ $(</proc/sys/net/core/somaxconn) == 65535 && $(</proc/sys/net/ipv4/ip_local_port_range) == 1024$'\t'65535 ]]
+  echo "ok: an administrator's kernel settings stay"
   systemctl enable --now guideway
   guideway status
   echo 'ok: the API answers once the unit has started'
@@ -184,7 +205,7 @@ under_systemd() {
   hands_over systemctl reload guideway
   hands_over install_package 2
   failed_upgrade
-  exec 3>&-
+  stop_after_a_reload
   audit_log
   backup_and_support_bundle
   watchdog
