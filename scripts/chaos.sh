@@ -25,5 +25,6 @@ else
 fi
 cargo build "${build[@]}" >&2
 seed=${SEED:-$((RANDOM * 32768 + RANDOM))} binaries=${CARGO_TARGET_DIR:-target}/$folder
+echo "SEED=$seed" >&2
 [[ $scenario == cluster ]] || "$binaries/chaos-hosts" "$seed" "${MINUTES:-5}" "${NETWORK:-}" "${PROFILE:-}" "${HOST_FAULTS:-}"
 [[ $scenario == hosts ]] || exec "$binaries/chaos" "$seed" "${MINUTES:-5}" "${CONTROL:-}" "${NODES:-}" "${FAULTS:-}" "${LOAD:-}"

@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.."
 source scripts/lab.sh
 source scripts/steps.sh
 
-all_steps=(long store readers simulation turmoil clusters year scenarios power-cuts writers hosts hosts-bgp packages ansible arm64 pins load dashboard install)
+all_steps=(long store readers simulation turmoil clusters year scenarios power-cuts writers hosts hosts-bgp seeds packages night ansible arm64 pins load dashboard install)
 
 # Among them are openraft's invariants, and the standard library's checks of unsafe code. With false, the build of `make test` is used.
 export CARGO_PROFILE_TEST_DEBUG_ASSERTIONS=${CARGO_PROFILE_TEST_DEBUG_ASSERTIONS:-true}
@@ -77,19 +77,31 @@ soak_writers() {
   long_scenarios writers::ecmp
 }
 
-# Every mode on shared hosts.
+# Every mode on shared hosts. Each run draws a seed, and prints it.
 soak_hosts() {
-  SEED=1 MINUTES=30 NETWORK=layer2 scripts/chaos.sh
+  MINUTES=30 NETWORK=layer2 scripts/chaos.sh
 }
 
 soak_hosts_bgp() {
-  SEED=2 MINUTES=30 NETWORK=bgp scripts/chaos.sh
+  MINUTES=30 NETWORK=bgp scripts/chaos.sh
+}
+
+# Twenty short runs, for the host profiles that the long ones have not drawn.
+soak_seeds() {
+  for _ in {1..20}; do
+    SCENARIO=hosts MINUTES=1 scripts/chaos.sh
+  done
 }
 
 # The packages under a real systemd.
 soak_packages() {
   scripts/package/test.sh systemd
   scripts/package/test.sh rpm
+}
+
+# Package upgrades, needrestart and a rolling restart under systemd, with 180 000 connections.
+soak_night() {
+  scripts/package/night.sh
 }
 
 soak_ansible() {
@@ -107,8 +119,8 @@ soak_pins() {
 
 # As many sessions, and then as many flows, as nodes have to carry while others are lost.
 soak_load() {
-  SEED=1 MINUTES=10 LOAD=sessions scripts/chaos.sh
-  SEED=1 MINUTES=10 LOAD=flows scripts/chaos.sh
+  MINUTES=10 LOAD=sessions scripts/chaos.sh
+  MINUTES=10 LOAD=flows scripts/chaos.sh
 }
 
 # The dashboard of a release build with many sessions, and many dashboards.

@@ -2,6 +2,7 @@
 
 mod cable;
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -26,6 +27,7 @@ pub struct Boxes {
     network: [u8; 3],
     /// Dropped before the switch.
     cables: Vec<Cable>,
+    containers: BTreeMap<u8, Namespace>,
     namespaces: Vec<Namespace>,
     switch: Switch,
     folder: TempDir,
@@ -49,6 +51,7 @@ impl Boxes {
         let mut boxes = Boxes {
             network,
             cables: Vec::new(),
+            containers: BTreeMap::new(),
             namespaces: Vec::new(),
             switch: Switch::new(),
             folder: tempfile::tempdir().expect("a temporary folder can be made"),
@@ -72,6 +75,20 @@ impl Boxes {
     /// Gives a box another interface, with a cable to a new port of a bridge of the switch.
     pub fn connect(&self, number: u8, interface: &str, port: (&str, &str)) {
         self.switch.connect(self.namespace(number), interface, port);
+    }
+
+    /// Attaches a container to a box's `docker0`. It has the address 172.17.0.2, in every box.
+    pub fn add_container(&mut self, number: u8) {
+        let container = Namespace::new();
+        container.link("eth0", self.namespace(number), "veth0");
+        self.ip(number, "link set veth0 master docker0");
+        container.run("ip address add 172.17.0.2/16 dev eth0; ip route add default via 172.17.0.1");
+        self.containers.insert(number, container);
+    }
+
+    /// Runs `action` in the container of a box.
+    pub fn in_container<T: Send>(&self, number: u8, action: impl FnOnce() -> T + Send) -> T {
+        self.containers[&number].within(action)
     }
 
     /// How many there are.

@@ -183,12 +183,19 @@ fn port_exhaustion(site: &Site) {
     route.serve(site);
     let mut older = route.flow(IPV4);
     // A source address has 64 512 ports, and a client may have 16 384 flows.
-    for last in 50..55 {
-        send_datagrams(add_client(site, last), route.target(IPV4), 14_000);
-    }
-    site.wait_sample(&NODES, "guideway_forwarding_nat_ports_exhausted_total", &[], 1.0);
+    let clients = Vec::from_iter((50..55).map(|last| add_client(site, last)));
+    // A receive queue drops a part of each burst.
+    wait::until("the ports are exhausted", || {
+        clients
+            .iter()
+            .for_each(|client| send_datagrams(*client, route.target(IPV4), 14_000));
+        let used = site.sample(&NODES, "guideway_forwarding_nat_ports_used_ratio", &[]);
+        let refused = site.sample(&NODES, "guideway_forwarding_nat_ports_exhausted_total", &[]);
+        (refused >= 1.0 && used >= 0.99)
+            .then_some(())
+            .ok_or(format!("{used} are used"))
+    });
     assert_diagnosed(site, &route, "NATPortsExhausted", "purpose Source");
-    site.wait_sample(&NODES, "guideway_forwarding_nat_ports_used_ratio", &[], 0.99);
     older.assert_kept(SMALL.bytes);
 }
 

@@ -3,7 +3,7 @@
 //!
 //! Needs the tools: openssl.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 
 use guideway_chaos_tests::certificate::Certificate;
@@ -120,6 +120,32 @@ fn terminated_tls_stays_in_the_old_process() {
     fixture.node.wait_for_exit(old);
     let status = fixture.status();
     assert!(!status.contains("old processes"), "{status}");
+}
+
+#[test]
+fn drains_and_bans_reach_the_old_process() {
+    for is_drain in [true, false] {
+        let mut fixture = Fixture::start("");
+        let (client, mut server) = fixture.connect(fixture.terminate);
+        assert_relays(&client, &mut server, "before");
+        let old = fixture.node.pid();
+        fixture.node.try_upgrade(&[]).expect("upgraded");
+        assert_relays(&client, &mut server, "after");
+        let endpoint = fixture.endpoint.local_addr().expect("bound").to_string();
+        let command: &[&str] = match is_drain {
+            true => &["drain", &endpoint, "--force", "--close-after", "1s"],
+            false => &["ban", "127.0.0.0/8", "--close-sessions"],
+        };
+        fixture.node.member.guideway(command).expect("it succeeds");
+        // A drain returns only once the session has ended.
+        server.set_nonblocking(is_drain).expect("O_NONBLOCK");
+        let read = server.read(&mut [0]).map_err(|error| error.kind());
+        assert!(
+            matches!(read, Ok(0) | Err(ErrorKind::ConnectionReset)),
+            "{command:?}: {read:?}"
+        );
+        fixture.node.wait_for_exit(old);
+    }
 }
 
 #[test]

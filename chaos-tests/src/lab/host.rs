@@ -31,6 +31,10 @@ table ip docker {
 }
 END";
 
+/// A guest with one CPU refuses the mask.
+const RPS: &str = "\
+for file in /sys/class/net/eth*/queues/rx-*/rps_cpus; do echo 3 >$file || [ $(nproc) = 1 ]; done";
+
 const VPN: &str = "ip tuntap add wg0 mode tun; ip link set wg0 up; ip route add 100.64.0.0/10 dev wg0 table 51820
 cd /proc/sys/net/ipv4/conf/all; echo 1 >src_valid_mark; echo 1 >rp_filter
 nft -f - <<'END'
@@ -78,6 +82,10 @@ impl Lab {
         self.add_default_route(node);
         if self.has(Feature::Docker) {
             self.must(node, DOCKER);
+            self.boxes.add_container(node);
+        }
+        if self.has(Feature::Rps) {
+            self.must(node, RPS);
         }
         if self.has(Feature::Vpn) {
             self.must(node, &format!("{VPN}\n{VPN_RULES}"));

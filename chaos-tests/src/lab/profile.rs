@@ -13,7 +13,7 @@ pub enum Feature {
     Firewalld,
     /// The real systemd-networkd manages both NICs.
     Networkd,
-    /// Docker's bridge, kernel settings and netfilter rules.
+    /// Docker's bridge with a container, and its kernel settings and netfilter rules.
     Docker,
     /// The marks, routing rules and strict reverse path filter of a VPN client.
     Vpn,
@@ -25,13 +25,15 @@ pub enum Feature {
     Distance,
     /// The nodes' default route is on the second network, and they have two isolated [back-end networks](super::networks).
     ManyNics,
+    /// Two CPUs receive packets, as with a NIC that has two queues.
+    Rps,
     /// The last node is a witness: 40 ms away, and not on the data network.
     Witness,
 }
 
 impl Feature {
     /// Every feature of the hosts and their cables.
-    pub const ALL: [Feature; 8] = [
+    pub const ALL: [Feature; 9] = [
         Feature::Firewalld,
         Feature::Networkd,
         Feature::Docker,
@@ -40,6 +42,7 @@ impl Feature {
         Feature::TwoNics,
         Feature::Distance,
         Feature::ManyNics,
+        Feature::Rps,
     ];
 
     fn name(self) -> &'static str {
@@ -52,6 +55,7 @@ impl Feature {
             Feature::TwoNics => "two-nics",
             Feature::Distance => "distance",
             Feature::ManyNics => "many-nics",
+            Feature::Rps => "rps",
             Feature::Witness => "witness",
         }
     }
@@ -64,7 +68,13 @@ pub struct Profile(BTreeSet<Feature>);
 impl Default for Profile {
     /// The features that need no daemon, and leave the endpoints on the data network.
     fn default() -> Profile {
-        Profile::of([Feature::Docker, Feature::Vpn, Feature::Tcx, Feature::ManyNics])
+        Profile::of([
+            Feature::Docker,
+            Feature::Vpn,
+            Feature::Tcx,
+            Feature::ManyNics,
+            Feature::Rps,
+        ])
     }
 }
 

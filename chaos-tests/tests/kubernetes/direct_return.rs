@@ -1,5 +1,6 @@
 //! With real kube-proxies, pods see their clients, and their connections survive the power cut of a Guideway node.
 
+use std::io::Write;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -191,6 +192,40 @@ fn balancer(name: &str, policy: &str) -> Value {
     service
 }
 
+/// The watches' connections fall silent, as when the API server's address fails over, and new ones work.
+fn assert_watches_notice_a_lost_server(site: &Site) {
+    let leader = site.lab.leader();
+    let list =
+        "ss -Htno state established '( ( dport < :7443 or dport > :7446 ) and ( sport < :7443 or sport > :7446 ) )'";
+    let sockets = site.lab.must(leader, list);
+    assert!(sockets.contains("keepalive"), "{sockets}");
+    let own_ports = |sockets: &str| {
+        let ends = sockets
+            .lines()
+            .filter(|line| line.contains("keepalive"))
+            .filter_map(|line| line.split_whitespace().nth(2)?.rsplit(':').next());
+        Vec::from_iter(ends.map(str::to_owned))
+    };
+    let silenced = own_ports(&sockets);
+    site.lab.must(
+        leader,
+        &format!(
+            "nft 'add table inet silent; add chain inet silent input {{ type filter hook input priority 0; }}; \
+             add rule inet silent input tcp dport {{ {} }} drop'",
+            silenced.join(", ")
+        ),
+    );
+    let began = std::time::Instant::now();
+    wait::until("the mirror has given those connections up", || {
+        let open = own_ports(&site.lab.must(leader, list));
+        (!open.iter().any(|own| silenced.contains(own)))
+            .then_some(())
+            .ok_or(format!("{open:?}"))
+    });
+    writeln!(std::io::stderr(), "the mirror noticed after {:.1?}", began.elapsed()).ok();
+    site.lab.must(leader, "nft delete table inet silent");
+}
+
 #[test]
 fn pods_see_their_clients_through_a_rollout_and_a_power_cut() {
     let mut site = Site::start();
@@ -207,6 +242,14 @@ fn pods_see_their_clients_through_a_rollout_and_a_power_cut() {
             .run(&["describe", "service", "app", "-n", NAMESPACE])?;
         described.contains("ClientAddressLost").then_some(()).ok_or(described)
     });
+
+    let mut sticky = balancer("sticky", "Cluster");
+    sticky["spec"]["sessionAffinity"] = json!("ClientIP");
+    site.kubernetes.api.apply(&sticky);
+    let message = wait_reason(&site.kubernetes.api, &sticky, PRESERVED, "SourceTranslated");
+    assert!(message.contains("sends all clients to one pod"), "{message}");
+    site.kubernetes.api.delete(&sticky);
+    assert_watches_notice_a_lost_server(&site);
 
     site.connect("direct-return");
     let sockets = site.sockets(&app, "VIP");

@@ -8,7 +8,7 @@ use guideway_chaos_tests::unit;
 
 use crate::{
     floating_addresses, floating_bgp, floating_failover, floating_placement, import_keepalived,
-    in_place_upgrade_floating, load_balancer_service,
+    in_place_upgrade_floating, load_balancer_service, planned_work,
 };
 
 #[test]
@@ -34,6 +34,7 @@ fn pools() {
         .run(import_keepalived::cut_over_from_haproxy_with_keepalived)
         .run(floating_placement::addresses_spread_again_after_a_rolling_reboot)
         .run(floating_addresses::the_api_is_reached_at_a_floating_address_through_a_power_cut)
+        .run(planned_work::watch_continues_or_ends_when_the_api_address_moves)
         .finish();
 }
 
@@ -65,4 +66,13 @@ fn without_network_capabilities() {
     ))
     .run(floating_addresses::missing_capabilities_are_named)
     .finish();
+}
+
+#[test]
+fn clean_stop() {
+    let layout = Layout {
+        members: 1,
+        ..Layout::default()
+    };
+    planned_work::stopped_node_leaves_its_host_as_it_found_it(&mut Lab::start_with(&Setup::Plain, &layout));
 }

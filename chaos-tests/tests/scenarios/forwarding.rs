@@ -10,12 +10,13 @@ use guideway_chaos_tests::lab::{Layout, Setup};
 use guideway_chaos_tests::scenario::{Case, Scenario};
 
 use crate::{
-    agreement, cables, client_address, firewalls, floating_failover, floating_placement, forwarding_affinity,
+    agreement, busy_udp, cables, client_address, firewalls, floating_failover, floating_placement, forwarding_affinity,
     forwarding_auto, forwarding_bans, forwarding_cluster_limits, forwarding_combined, forwarding_diagnosis,
     forwarding_floods, forwarding_handover, forwarding_local_endpoints, forwarding_packets, forwarding_parity,
     forwarding_policies, forwarding_quic, forwarding_rebalance, forwarding_second_chance, forwarding_sessions,
     forwarding_survival, gentle_drains, host_problems, in_place_upgrade_floating, lost_connections, lost_udp_servers,
-    packet_trace, real_networks, shared_host, transparency, truth, udp_guides, wrong_edits,
+    network_filters, packet_trace, planned_work, real_networks, shared_host, transparency, truth, udp_guides,
+    wrong_edits,
 };
 
 #[test]
@@ -158,6 +159,50 @@ fn drains_upgrades_and_faults_combined() {
 }
 
 #[test]
+fn planned_work() {
+    Scenario::on(Site::start_auto(Topology::Layer2, &Setup::unit(), &Site::layout()))
+        .run(planned_work::rolling_restart_that_follows_readiness_keeps_connections)
+        .run(planned_work::paused_owner_keeps_its_proxied_connections)
+        .run(planned_work::node_without_the_flows_of_a_peer_is_no_successor)
+        .finish();
+}
+
+#[test]
+fn containers_splits_and_filters() {
+    Scenario::on(Site::start_auto(Topology::Layer2, &Setup::unit(), &Site::layout()))
+        .alone(network_filters::container_on_any_node_is_served)
+        .alone(network_filters::firewall_that_resets_the_source_address_makes_auto_proxy)
+        .alone(network_filters::pg_hba_conf_that_lacks_the_source_address_makes_auto_proxy)
+        .run(network_filters::move_resets_proxied_clients_if_the_switch_has_port_security)
+        .run(network_filters::client_that_was_cut_off_with_the_owner_follows_the_address)
+        .finish();
+}
+
+#[test]
+fn busy_udp() {
+    Scenario::on(Site::start_auto(
+        Topology::Layer2,
+        &Setup::Plain,
+        &Site::layout().patient(),
+    ))
+    .run(busy_udp::only_client_leaves_a_server_without_power)
+    .run(busy_udp::idle_flows_give_way_at_the_limits)
+    .finish();
+}
+
+#[test]
+fn bgp_with_one_address() {
+    Scenario::on(Site::start_auto(
+        Topology::Ecmp,
+        &Setup::Plain,
+        &Site::layout().patient(),
+    ))
+    .alone(network_filters::first_replies_are_never_lost)
+    .alone(network_filters::container_on_any_node_is_served)
+    .finish();
+}
+
+#[test]
 fn servers_leave() {
     use gentle_drains::Path::{HandedOver, Nat, Proxy};
     Scenario::on(Site::start_with(
@@ -272,6 +317,7 @@ fn quic_and_floods_with_ecmp_both_ways() {
         &Setup::Plain,
         &small_table().keeping_flows(),
     ))
+    .alone(network_filters::first_replies_are_never_lost)
     .run(forwarding_quic::handover::ipv6_replies_may_pass_any_node)
     .together(2, gentle_drains::rolling_restarts(&[gentle_drains::Path::Nat]))
     .run(forwarding_floods::cookies_work_when_replies_pass_other_nodes)
