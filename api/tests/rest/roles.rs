@@ -172,7 +172,7 @@ async fn every_verb_by_role_and_namespace() {
 }
 
 /// Creates a namespaced and a cluster-wide user for each role, and one user without a role.
-/// What `auth can-i` says. In a namespace, `auth can-i --list` must say the same.
+/// Returns the answer of `auth can-i`. In a namespace, `auth can-i --list` must give the same answer.
 async fn can_list(client: &Client, listed: &Listed, namespace: Option<&str>) -> bool {
     let group = listed.group_version.rsplit_once('/').map_or("", |(group, _)| group);
     let review = async |kind: &str, spec: Value| {

@@ -2534,7 +2534,7 @@ export interface components {
             timeout?: components["schemas"]["dev.guideway.v1alpha1.ClientTimeout"];
             /** @description Source address ACL; absent allows every client. */
             authorization?: components["schemas"]["dev.guideway.v1alpha1.Authorization"];
-            /** @description What counts as one client for the limits. */
+            /** @description The address prefixes that identify one client for the limits. */
             client?: components["schemas"]["dev.guideway.v1alpha1.ClientIdentity"];
             /** @description How a client is refused. */
             refusalAction?: components["schemas"]["dev.guideway.v1alpha1.RefusalAction"];

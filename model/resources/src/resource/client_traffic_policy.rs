@@ -61,7 +61,7 @@ pub struct ClientTrafficPolicySpec {
     /// Source address ACL; absent allows every client.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub authorization: Option<Arc<Authorization>>,
-    /// What counts as one client for the limits.
+    /// The address prefixes that identify one client for the limits.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client: Option<ClientIdentity>,
     /// How a client is refused.

@@ -18,7 +18,8 @@ use crate::state::State;
 impl State {
     /// Checks a create or replace before it is proposed, at a level whose allocation ignores ExposurePolicies.
     ///
-    /// Those levels are frozen, so `apply` cannot do it. From [`level::TENANT_ISOLATION`] on this accepts everything.
+    /// Released levels are frozen, so `apply` cannot make this check. From [`level::TENANT_ISOLATION`]
+    /// on, the check accepts everything.
     ///
     /// # Errors
     /// The object adds a request for a free address, and could get one that its namespace's policies do not allow.
