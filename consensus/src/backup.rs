@@ -13,6 +13,8 @@ pub(crate) mod offline;
 pub(crate) mod recover;
 pub(crate) mod restore;
 
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use guideway_plan::NodeId;
@@ -27,6 +29,7 @@ const MAGIC: &str = "guideway-backup ";
 const VERSION: u32 = level::release(level::CURRENT).backup;
 /// Maximum length of the version line and of the header line.
 const MAX_LINE_BYTES: usize = 64 << 10;
+const MAX_FILE_GIB: u64 = 8;
 
 /// Backup metadata, readable without decoding the state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -165,7 +168,7 @@ impl Backup {
     /// # Errors
     /// The file is not a backup, is corrupt, or is from a newer release.
     pub fn read(path: &Path) -> Result<Backup, BackupError> {
-        let bytes = std::fs::read(path).map_err(|source| BackupError::Io {
+        let bytes = read_bounded(path).map_err(|source| BackupError::Io {
             path: path.to_owned(),
             source,
         })?;
@@ -184,6 +187,21 @@ impl Backup {
     pub fn members(&self) -> impl Iterator<Item = (NodeId, &str)> {
         self.state.nodes().map(|(id, record)| (id, record.facts.name.as_str()))
     }
+}
+
+/// The content of a backup, or only the beginning of any other file.
+fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
+    let file = File::open(path)?;
+    let mut bytes = Vec::new();
+    (&file).take(MAGIC.len() as u64).read_to_end(&mut bytes)?;
+    if bytes != MAGIC.as_bytes() {
+        return Ok(bytes);
+    }
+    let limit = MAX_FILE_GIB << 30;
+    if file.metadata()?.len() >= limit || file.take(limit).read_to_end(&mut bytes)? as u64 == limit {
+        return Err(io::Error::other(format!("it is larger than {MAX_FILE_GIB} GiB")));
+    }
+    Ok(bytes)
 }
 
 fn decode(path: &Path, bytes: &[u8]) -> Result<Backup, BackupError> {

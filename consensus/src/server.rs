@@ -280,6 +280,11 @@ impl Consensus {
         faults::own(&self.node.context)
     }
 
+    /// This node's own statistics, with the faults of its host.
+    pub fn local_stats(&self) -> guideway_plan::node::NodeStats {
+        status::local_stats(&self.node.context)
+    }
+
     /// Why a member does not answer this node, if a fault of its host is known to be the cause.
     pub fn fault_of_peer(&self, node: NodeId) -> Option<HostFault> {
         faults::of_peer(&self.node.context, node, false)

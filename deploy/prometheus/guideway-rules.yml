@@ -102,7 +102,7 @@ groups:
           runbook_url: docs/runbook.md#guidewayendpointdown
 
       - alert: GuidewayObjectNeedsRepair
-        expr: max by (job, scope, name, reason) (guideway_cluster_problem{scope=~"gateway|address|source"}) == 1
+        expr: max by (job, scope, name, reason) (guideway_cluster_problem{scope=~"gateway|address|source|backend|node",reason!~"NodeLost|StoreFailed|DiskFull"}) == 1
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use guideway_plan::NodeId;
+use guideway_plan::{Explanation, NodeId};
 
 use crate::raft::context::Context;
 use crate::raft::{leader_contact, time};
@@ -21,8 +21,8 @@ pub struct HostFault {
     pub reason: &'static str,
     /// The cause in a few words, for those who may not see the details.
     pub summary: &'static str,
-    /// The cause, its effect and the remedy.
-    pub message: String,
+    /// The cause with its effect, and the remedy.
+    pub explanation: Explanation,
 }
 
 /// Why this node's store takes no writes, if it has failed or hangs.
@@ -40,29 +40,32 @@ pub(crate) fn store_failure(context: &Context) -> Option<String> {
 
 /// The faults of this node, the worst first.
 pub(crate) fn own(context: &Context) -> Vec<HostFault> {
-    let fault = |reason, summary, message| HostFault {
+    let fault = |reason, summary, cause: String, remedy: &str| HostFault {
         reason,
         summary,
-        message,
+        explanation: Explanation::new(cause, remedy),
     };
     let mut faults = Vec::from_iter(store_failure(context).map(|problem| {
         let message = format!("its store takes no writes, so it serves its last configuration: {problem}");
-        fault("StoreFailed", "its store has failed", message)
+        fault(
+            "StoreFailed",
+            "its store has failed",
+            message,
+            "repair the disk, and restart the node",
+        )
     }));
     let space = context.space.report();
     if space.free_bytes < space.mark_bytes {
         let [free, mark] = [space.free_bytes, space.mark_bytes].map(|bytes| bytes >> 20);
         let message = format!(
-            "{:?} has {free} MiB free, and the cluster refuses changes below {mark} MiB (store.free_space_mark); free space there",
+            "{:?} has {free} MiB free, and the cluster refuses changes below {mark} MiB (store.free_space_mark)",
             space.path
         );
-        faults.push(fault("DiskFull", "its disk is full", message));
+        faults.push(fault("DiskFull", "its disk is full", message, "free space there"));
     }
     if let Some(skew) = time::skew(context, clock::now()) {
-        let message = format!(
-            "its clock is {skew} the cluster's, so it misjudges when certificates and tokens expire; {SYNCHRONIZE}"
-        );
-        faults.push(fault("ClockSkew", "its clock is wrong", message));
+        let message = format!("its clock is {skew} the cluster's, so it misjudges when certificates and tokens expire");
+        faults.push(fault("ClockSkew", "its clock is wrong", message, SYNCHRONIZE));
     }
     if context.timeouts.pings().is_own_port_blocked(Instant::now()) && !leader_contact::has_recent_contact(context) {
         faults.push(peer_port_blocked(&context.config.facts.peer_address));
@@ -72,13 +75,16 @@ pub(crate) fn own(context: &Context) -> Vec<HostFault> {
         && let Some(skew) = time::skew(context, state.time())
     {
         let message = format!(
-            "the cluster's time is {skew} the clocks, so Bans and joins may be refused and deadlines come late; if the clocks are wrong, \
-             {SYNCHRONIZE}, and if they are right, the leader sets it back within a minute"
+            "the cluster's time is {skew} the clocks, so Bans and joins may be refused and deadlines come late"
+        );
+        let remedy = format!(
+            "if the clocks are wrong, {SYNCHRONIZE}, and if they are right, the leader sets it back within a minute"
         );
         faults.push(fault(
             "ClusterTimeAhead",
             "the cluster's time is ahead of its clock",
             message,
+            &remedy,
         ));
     }
     faults
@@ -89,9 +95,9 @@ fn peer_port_blocked(address: &str) -> HostFault {
     HostFault {
         reason: "PeerPortBlocked",
         summary: "its peer port is blocked",
-        message: format!(
-            "it runs, but the other nodes cannot connect to {address}, so it gets no configuration; open that TCP port for them in its \
-             firewall"
+        explanation: Explanation::new(
+            format!("it runs, but the other nodes cannot connect to {address}, so it gets no configuration"),
+            "open that TCP port for them in its firewall",
         ),
     }
 }
@@ -109,9 +115,12 @@ pub(crate) fn of_peer(context: &Context, node: NodeId, is_running: bool) -> Opti
     context.timeouts.has_expired_certificate(node).then(|| HostFault {
         reason: "ClockSkew",
         summary: "its clock is wrong",
-        message: format!(
-            "its clock differs so much from that of {} that one takes the other's certificate for expired; {SYNCHRONIZE}",
-            context.config.facts.name
+        explanation: Explanation::new(
+            format!(
+                "its clock differs so much from that of {} that one takes the other's certificate for expired",
+                context.config.facts.name
+            ),
+            SYNCHRONIZE,
         ),
     })
 }

@@ -114,10 +114,11 @@ pub(crate) fn local_stats(context: &Context) -> NodeStats {
         applied_index: context.applied.current().index,
         ..(context.config.figures)()
     };
-    let faults = faults::own(context).into_iter();
-    stats
-        .host_problems
-        .splice(..0, faults.map(|fault| (fault.reason.to_owned(), fault.message)));
+    let others = std::mem::take(&mut stats.host_problems);
+    for fault in faults::own(context) {
+        stats.add_host_problem(fault.reason, fault.explanation);
+    }
+    stats.host_problems.extend(others);
     stats
 }
 

@@ -63,7 +63,7 @@ impl ClientAffinity {
                 failback.entry(address).or_insert(share.standby.settings.failback);
             }
         }
-        let kept = kept_endpoints(state, shares);
+        let kept = kept_endpoints(state, &route.metadata.namespace, shares);
         ClientAffinity { group, failback, kept }
     }
 

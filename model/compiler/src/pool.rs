@@ -44,7 +44,7 @@ impl PoolBuilder<'_> {
         let shares = shares(self.state, route, self.originates_tls, self.sealer);
         let group = group_of(self.state, route).map(Box::new);
         let is_grouped = group.is_some();
-        let mut entries = Entries::of(self.state, record, &shares);
+        let mut entries = Entries::of(self.state, &route.metadata.namespace, record, &shares);
         let (table, _) = self.table(&record.active, is_grouped, &mut entries)?;
         let prepared = self.state.prepared_generation().zip(record.prepared.as_ref());
         let mut phase = |(generation, list): (u64, &WeightedList)| {
@@ -78,7 +78,7 @@ impl PoolBuilder<'_> {
             affinity(self.state, route)
         };
         if pool.affinity.kind != AffinityKind::FiveTuple {
-            let kept = kept_endpoints(self.state, &shares)
+            let kept = kept_endpoints(self.state, &route.metadata.namespace, &shares)
                 .into_iter()
                 .filter_map(|address| pool.entry(address));
             let kept = kept.filter(|entry| pool.endpoint_phase(*entry) == Some(EndpointPhase::Draining));
@@ -181,6 +181,8 @@ struct Entries<'a> {
     list: Vec<Entry>,
     places: BTreeMap<Target, u16>,
     state: &'a dyn CompilerView,
+    /// That of the route.
+    namespace: &'a str,
     record: &'a PoolRecord,
     shares: &'a [Share],
     /// For each target, the first weighted share that has it as ready or draining.
@@ -192,7 +194,7 @@ impl<'a> Entries<'a> {
     /// The sentinel index for a target that does not fit in the pool.
     const NO_ENTRY: u16 = u16::MAX;
 
-    fn of(state: &'a dyn CompilerView, record: &'a PoolRecord, shares: &'a [Share]) -> Entries<'a> {
+    fn of(state: &'a dyn CompilerView, namespace: &'a str, record: &'a PoolRecord, shares: &'a [Share]) -> Entries<'a> {
         let mut share_of = BTreeMap::new();
         for share in shares.iter().filter(|share| share.weight > 0) {
             for (target, _) in &share.targets {
@@ -208,6 +210,7 @@ impl<'a> Entries<'a> {
             list: Vec::new(),
             places: BTreeMap::new(),
             state,
+            namespace,
             record,
             shares,
             share_of,
@@ -289,7 +292,7 @@ impl<'a> Entries<'a> {
             EndpointPhase::Standby
         } else if record.draining.binary_search(&address).is_err() {
             EndpointPhase::Leaving
-        } else if self.state.is_closing(address) {
+        } else if self.state.is_closing(self.namespace, address) {
             EndpointPhase::Closing
         } else {
             EndpointPhase::Draining

@@ -99,12 +99,14 @@ pub(crate) fn shares(
 }
 
 /// The draining endpoints that keep their clients under client-IP affinity. An election allows no such exception.
-pub(crate) fn kept_endpoints(state: &dyn CompilerView, shares: &[Share]) -> BTreeSet<SocketAddr> {
+pub(crate) fn kept_endpoints(state: &dyn CompilerView, namespace: &str, shares: &[Share]) -> BTreeSet<SocketAddr> {
     let unelected = shares
         .iter()
         .filter(|share| !share.has_quorum && share.candidates.is_none());
     let draining = unelected.flat_map(|share| share.draining.iter().copied());
-    draining.filter(|address| state.keeps_affinity(*address)).collect()
+    draining
+        .filter(|address| state.keeps_affinity(namespace, *address))
+        .collect()
 }
 
 impl Share {
@@ -225,7 +227,7 @@ fn share(
         None
     };
     let (found, origin) = endpoints(state, route, &referent);
-    let found = found.drained(state, route.kind == Kind::UdpRoute);
+    let found = found.drained(state, &Name::of(route.metadata).key(route.kind));
     let mut settings = backend_traffic::settings(state, route, &referent);
     if let Some(policy) = backend_traffic::policies(state, route, &referent).merged() {
         settings.refusals = guideway_resources::fields::backend_refusals(&policy.spec);

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde_json::Value;
 
-use crate::endpoints::shown;
+use crate::endpoints::{shown, shown_with_name};
 use crate::stored::{self, Stored};
 use crate::{Spec, check, items, manifest};
 
@@ -21,7 +21,7 @@ pub fn describe(name: &str, objects: &[Value]) -> Option<Spec> {
         endpoints
             .iter()
             .filter(|one| (one["backup"] == true) == is_standby)
-            .map(shown)
+            .map(shown_with_name)
             .collect()
     };
     let weight = |one: &Value| Some((shown(one), u32::try_from(one["weight"].as_u64()?).ok()?));
@@ -38,14 +38,15 @@ pub fn describe(name: &str, objects: &[Value]) -> Option<Spec> {
             .collect(),
         single_writer: backend["singleWriter"].is_object(),
         hostnames: stored.hostnames(),
-        acme: stored::is_terminated(gateway) && !stored.certificate.is_null(),
+        acme: stored::is_terminated(gateway) && stored.own_certificate(gateway).is_none(),
+        certificate: stored.own_certificate(gateway),
         issuer: stored.issuer(),
         quic: stored::has_quic(gateway),
         addresses: stored::strings(items(&gateway["addresses"]).map(|address| &address["value"])),
         allow: stored::acl(&stored.client_policy["spec"])
             .and_then(|acl| acl.allowed())
             .unwrap_or_default(),
-        check: check::shown(&backend["healthCheck"]),
+        check: check::shown(&backend["healthCheck"]).filter(|_| !stored.redirects()),
         check_interval: text(&backend["healthCheck"]["active"]["interval"]),
         check_secret: text(&backend["healthCheck"]["active"]["secretRef"]["name"]),
         close_on_down: backend["healthCheck"]["sessionsOnDown"] == "Close",
@@ -54,6 +55,10 @@ pub fn describe(name: &str, objects: &[Value]) -> Option<Spec> {
         affinity: policy["affinity"]["type"] == "ClientIP",
         affinity_group: text(&policy["affinity"]["clientIP"]["group"]),
         idle_timeout: text(&policy["udp"]["idleTimeout"]).or_else(|| text(&policy["timeout"]["tcp"]["idleTimeout"])),
+        proxy_protocol: text(&policy["proxyProtocol"]["version"]),
+        redirect_to_https: stored.redirects(),
+        client_policy: stored::client_settings(&stored.client_policy["spec"]),
+        backend_policy: stored::backend_settings(policy),
         ..Spec::default()
     })
 }

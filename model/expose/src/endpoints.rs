@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
+use guideway_resources::{SERVER_NAME_RULE, is_server_name};
 use serde_json::{Value, json};
 
 use crate::check::Check;
@@ -18,7 +19,20 @@ pub(crate) struct Weight {
     pub(crate) weight: u32,
 }
 
+/// Reads `[NAME=]HOST[:PORT]`.
 pub(crate) fn endpoint(text: &str) -> Result<Value, String> {
+    let Some((name, address)) = text.split_once('=') else {
+        return unnamed_endpoint(text);
+    };
+    if !is_server_name(name) {
+        return Err(format!("has an invalid server name, which {SERVER_NAME_RULE}"));
+    }
+    let mut endpoint = unnamed_endpoint(address)?;
+    endpoint["server"] = json!(name);
+    Ok(endpoint)
+}
+
+fn unnamed_endpoint(text: &str) -> Result<Value, String> {
     let without_port = || {
         let any_port = text
             .parse()
@@ -50,6 +64,21 @@ pub(crate) fn overlap(one: &Value, other: &Value) -> bool {
     ["ip", "hostname"].iter().all(|field| one[field] == other[field]) && (has_any_port || one["port"] == other["port"])
 }
 
+/// Whether a request's endpoint selects one of the service, by its address or by the name of its server.
+fn selects(selector: &Value, endpoint: &Value) -> bool {
+    let has_port = selector["port"].is_null() || endpoint["port"].is_null() || selector["port"] == endpoint["port"];
+    overlap(selector, endpoint)
+        || (has_port && endpoint["server"].is_string() && selector["hostname"] == endpoint["server"])
+}
+
+/// [`shown`], after the name of its server.
+pub(crate) fn shown_with_name(endpoint: &Value) -> String {
+    match endpoint["server"].as_str() {
+        Some(name) => format!("{name}={}", shown(endpoint)),
+        None => shown(endpoint),
+    }
+}
+
 /// An endpoint as a request has it.
 pub(crate) fn shown(endpoint: &Value) -> String {
     let host = ["ip", "hostname"].iter().find_map(|field| endpoint[field].as_str());
@@ -70,8 +99,8 @@ impl Service {
         let usual_port = ports.first().copied().flatten().filter(|_| ports.len() == 1);
         for removed in &self.removed {
             let (text, stored) = (shown(removed), self.endpoints.iter().chain(&self.standbys));
-            if !stored.clone().any(|one| overlap(one, removed)) {
-                let all = Vec::from_iter(stored.map(shown)).join(", ");
+            if !stored.clone().any(|one| selects(removed, one)) {
+                let all = Vec::from_iter(stored.map(shown_with_name)).join(", ");
                 return Err(invalid(
                     "removeEndpoints",
                     format!("{text}: the service has no such endpoint; it has [{all}]"),
@@ -81,16 +110,18 @@ impl Service {
                 let rule = format!("{text}: omit the port, because each server has all ports of the service");
                 return Err(invalid("removeEndpoints", rule));
             }
-            self.endpoints.retain(|one| !overlap(one, removed));
-            self.standbys.retain(|one| !overlap(one, removed));
+            self.endpoints.retain(|one| !selects(removed, one));
+            self.standbys.retain(|one| !selects(removed, one));
         }
         for mut added in self.added.clone() {
             if let Some(port) = usual_port.filter(|_| added["port"].is_null()) {
                 added["port"] = json!(port);
             }
             self.standbys.retain(|one| !overlap(one, &added));
-            if !self.endpoints.iter().any(|one| overlap(one, &added)) {
-                self.endpoints.push(added);
+            match self.endpoints.iter_mut().find(|one| overlap(one, &added)) {
+                Some(known) if added["server"].is_string() => known["server"] = added["server"].take(),
+                Some(_) => {}
+                None => self.endpoints.push(added),
             }
         }
         if self.endpoints.is_empty() && !self.removed.is_empty() {
@@ -102,6 +133,9 @@ impl Service {
 
     /// Checks the fields, once the omitted ones have their stored values, and gives the endpoints their weights.
     pub(crate) fn complete(&mut self) -> Result<(), Error> {
+        if self.redirects() {
+            return self.check_redirect();
+        }
         if let Some((field, rule)) = self.problem() {
             return Err(invalid(field, rule));
         }
@@ -116,7 +150,7 @@ impl Service {
             }
             let all = self.endpoints.iter_mut().chain(&mut self.standbys);
             let own = Vec::from_iter(all.filter(|given| {
-                overlap(given, endpoint)
+                selects(endpoint, given)
                     && (given["port"].is_u64()
                         || endpoint["port"]
                             .as_u64()
@@ -131,6 +165,29 @@ impl Service {
             own.into_iter().for_each(|given| given["weight"] = json!(weight));
         }
         Ok(())
+    }
+
+    /// A redirect has no route, so only the settings of its listeners apply.
+    fn check_redirect(&self) -> Result<(), Error> {
+        let has_servers = !(self.endpoints.is_empty() && self.standbys.is_empty() && self.weights.is_empty());
+        let has_check = self.check.is_some() || self.check_interval.is_some() || self.check_secret.is_some();
+        let has_switch =
+            self.single_writer || self.close_on_down || self.acme || self.quic || self.certificate.is_some();
+        if self.ports.is_empty() {
+            Err(invalid("ports", "is required for a new service"))
+        } else if self.protocol() != Protocol::Tcp
+            || has_servers
+            || has_check
+            || has_switch
+            || self.has_backend_settings()
+        {
+            Err(invalid(
+                "redirectToHTTPS",
+                "makes a service without endpoints, which takes only spec.ports, spec.addresses, spec.allow and spec.clientPolicy",
+            ))
+        } else {
+            Ok(())
+        }
     }
 
     fn problem(&self) -> Option<(&'static str, &'static str)> {
@@ -151,8 +208,18 @@ impl Service {
             _ if is_tls && self.hostnames.is_empty() => ("hostnames", "is required for TLS"),
             _ if !is_tls && !self.hostnames.is_empty() => ("hostnames", "is only for the protocol TLS"),
             _ if self.acme && !is_tls => ("acme", "needs spec.hostnames"),
+            _ if self.certificate.is_some() && !is_tls => {
+                ("certificate", "needs spec.hostnames; \"*\" stands for any name")
+            }
+            _ if self.certificate.is_some() && self.acme => ("certificate", "cannot be combined with spec.acme"),
+            _ if self.acme && self.is_default_site() => {
+                ("acme", "cannot order a certificate for \"*\"; use spec.certificate")
+            }
             _ if self.quic && !is_tls => ("quic", "needs spec.hostnames"),
             _ if self.issuer.is_some() && !self.acme => ("issuer", "needs spec.acme"),
+            _ if self.acl.is_some() && self.client_policy.get("authorization").is_some() => {
+                ("clientPolicy", "must not have authorization beside spec.allow")
+            }
             _ if self.single_writer && (is_udp || self.quic) => ("singleWriter", "does not work with UDP or QUIC"),
             _ if self.close_on_down && has_no_probe => (
                 "closeOnDown",

@@ -8,6 +8,7 @@ mod describe;
 mod endpoints;
 mod manifest;
 mod objects;
+mod policy;
 mod ports;
 mod request;
 mod stored;
@@ -32,6 +33,9 @@ pub const MANAGER: &str = "guideway-expose";
 /// The field manager of `guideway apply`.
 pub const APPLY_MANAGER: &str = "guideway";
 
+/// The field manager of the dashboard's dialogs. A service takes its fields over, so that Guideway's own clients never conflict.
+pub const DASHBOARD_MANAGER: &str = "guideway-dashboard";
+
 /// The kinds of a service's objects, in the order of their deletion.
 pub const KINDS: [Kind; 8] = [
     Kind::BackendTrafficPolicy,
@@ -47,7 +51,7 @@ pub const KINDS: [Kind; 8] = [
 /// The change that a request makes.
 #[derive(Debug)]
 pub struct Plan {
-    /// Manifests for a server-side apply by [`MANAGER`]. The Backend is the first.
+    /// Manifests for a server-side apply by [`MANAGER`]. The Backend is the first, if there is one.
     pub objects: Vec<Value>,
     /// The stored objects that the service no longer has: an ACMECertificate, the policy of its ACL, or the routes of other ports.
     pub deletions: Vec<Value>,
@@ -115,6 +119,12 @@ struct Service {
     affinity: bool,
     affinity_group: Option<String>,
     idle_timeout: Option<String>,
+    proxy_protocol: Option<String>,
+    certificate: Option<String>,
+    redirect: Option<bool>,
+    /// Null or an object, like the next.
+    client_policy: Value,
+    backend_policy: Value,
     reset: Vec<Setting>,
 }
 
@@ -132,6 +142,14 @@ pub fn may_belong(service: &str, object: &str) -> bool {
 /// The request is invalid, or its names are taken.
 pub fn plan(namespace: &str, name: &str, spec: &Value, stored: &[Value]) -> Result<Plan, Error> {
     Service::read(namespace, name, spec)?.plan(stored)
+}
+
+/// Like [`plan`] for a service in a file, which is complete: a setting that it omits returns to its default.
+///
+/// # Errors
+/// The service is invalid, or its names are taken.
+pub fn plan_whole(namespace: &str, name: &str, spec: &Value, stored: &[Value]) -> Result<Plan, Error> {
+    Service::read(namespace, name, spec)?.plan_whole(stored)
 }
 
 /// Checks the text of an endpoint, for a parser of flags.

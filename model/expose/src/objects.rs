@@ -5,7 +5,10 @@ use serde_json::{Value, json};
 
 use crate::check::Check;
 use crate::manifest::{self, Protocol};
-use crate::{Forwarding, LABEL, Service, Setting};
+use crate::{Forwarding, LABEL, Service, Setting, policy};
+
+/// The hostname that takes the names which no other listener of the port has.
+pub(crate) const ANY_HOSTNAME: &str = "*";
 
 impl Service {
     pub(crate) fn protocol(&self) -> Protocol {
@@ -21,13 +24,34 @@ impl Service {
         self.protocol() == Protocol::Udp
     }
 
+    pub(crate) fn redirects(&self) -> bool {
+        self.redirect == Some(true)
+    }
+
+    pub(crate) fn is_default_site(&self) -> bool {
+        self.hostnames.iter().any(|name| name == ANY_HOSTNAME)
+    }
+
+    pub(crate) fn has_backend_settings(&self) -> bool {
+        has_settings(&self.policy())
+    }
+
     pub(crate) fn objects(&self) -> Vec<Value> {
-        let mut objects = vec![self.backend(), self.gateway()];
-        objects.extend(self.routes());
-        let policy = self.policy();
-        let has_settings = policy["spec"].as_object().is_some_and(|spec| spec.len() > 1);
-        objects.extend((has_settings || self.reset.iter().any(|setting| setting.is_in_policy())).then_some(policy));
-        objects.extend((self.acl.is_some() || self.reset.contains(&Setting::Allow)).then(|| self.client_policy()));
+        let mut objects = Vec::new();
+        if self.redirects() {
+            objects.push(self.gateway());
+        } else {
+            objects.extend([self.backend(), self.gateway()]);
+            objects.extend(self.routes());
+            let policy = self.policy();
+            if has_settings(&policy) || self.reset.iter().any(|setting| setting.is_in_policy()) {
+                objects.push(policy);
+            }
+        }
+        let policy = self.client_policy();
+        if has_settings(&policy) || self.reset.iter().any(|setting| setting.is_in_client_policy()) {
+            objects.push(policy);
+        }
         objects.extend(self.acme.then(|| self.certificate()));
         objects
     }
@@ -71,7 +95,7 @@ impl Service {
         backend
     }
 
-    /// A listener without a hostname would take the whole port, so each server name gets its own.
+    /// Each server name gets a listener of its own, so that other services can have the other names of the port.
     pub(crate) fn gateway(&self) -> Value {
         let protocol = self.protocol();
         let (name, port) = (
@@ -81,15 +105,21 @@ impl Service {
         let mut listeners = Vec::new();
         for (index, hostname) in self.hostnames.iter().enumerate() {
             let mut listener = manifest::listener(&format!("{name}-{}", index + 1), protocol, port);
-            listener["hostname"] = Value::from(hostname.as_str());
+            if hostname != ANY_HOSTNAME {
+                listener["hostname"] = Value::from(hostname.as_str());
+            }
             let quic = self.quic.then(|| {
                 let mut quic = listener.clone();
                 quic["name"] = Value::from(format!("quic-{}", index + 1));
                 quic["protocol"] = Value::from(Listener::QUIC);
                 quic
             });
-            if self.acme {
-                listener["tls"] = json!({ "mode": "Terminate", "certificateRefs": [{ "name": self.secret_name() }] });
+            if let Some(secret) = self
+                .acme
+                .then(|| self.secret_name())
+                .or_else(|| self.certificate.clone())
+            {
+                listener["tls"] = json!({ "mode": "Terminate", "certificateRefs": [{ "name": secret }] });
             }
             listeners.push(listener);
             listeners.extend(quic);
@@ -109,7 +139,13 @@ impl Service {
     }
 
     pub(crate) fn route(&self, protocol: Protocol) -> Value {
-        manifest::route(&self.metadata(), protocol, &self.name, &self.hostnames, &self.name)
+        if !self.is_default_site() {
+            return manifest::route(&self.metadata(), protocol, &self.name, &self.hostnames, &self.name);
+        }
+        // Only this version of a TLSRoute can take all names of its listeners.
+        let mut route = manifest::route(&self.metadata(), protocol, &self.name, &[], &self.name);
+        route["apiVersion"] = json!("gateway.networking.k8s.io/v1alpha2");
+        route
     }
 
     /// The name of a port's listener or route. Those of the first port have the name that they have in a service with one port.
@@ -162,6 +198,10 @@ impl Service {
         if self.preserve_client_address {
             policy["spec"]["forwarding"]["preserveClientAddress"] = json!(true);
         }
+        if let Some(version) = &self.proxy_protocol {
+            policy["spec"]["proxyProtocol"] = json!({ "version": version });
+        }
+        policy::merge(&mut policy["spec"], &self.backend_policy);
         policy
     }
 
@@ -170,6 +210,10 @@ impl Service {
         if let Some(acl) = &self.acl {
             policy["spec"]["authorization"] = json!(acl);
         }
+        if self.redirects() {
+            policy["spec"]["redirectToHTTPS"] = json!(true);
+        }
+        policy::merge(&mut policy["spec"], &self.client_policy);
         policy
     }
 
@@ -186,12 +230,23 @@ impl Service {
     }
 }
 
+/// Whether a policy has more than its targets.
+fn has_settings(policy: &Value) -> bool {
+    policy["spec"].as_object().is_some_and(|spec| spec.len() > 1)
+}
+
 impl Setting {
     pub(crate) fn is_in_policy(self) -> bool {
-        use Setting::{Affinity, AffinityGroup, Forwarding, IdleTimeout, PreserveClientAddress};
+        use Setting::{
+            Affinity, AffinityGroup, BackendPolicy, Forwarding, IdleTimeout, PreserveClientAddress, ProxyProtocol,
+        };
         matches!(
             self,
-            Forwarding | PreserveClientAddress | Affinity | AffinityGroup | IdleTimeout
+            Forwarding | PreserveClientAddress | Affinity | AffinityGroup | IdleTimeout | ProxyProtocol | BackendPolicy
         )
+    }
+
+    pub(crate) fn is_in_client_policy(self) -> bool {
+        matches!(self, Setting::Allow | Setting::ClientPolicy)
     }
 }

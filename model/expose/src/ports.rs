@@ -70,7 +70,9 @@ impl Service {
     }
 
     fn shows_clients(&self) -> bool {
-        self.preserve_client_address || self.forwarding == Some(Forwarding::DirectReturn)
+        self.preserve_client_address
+            || self.proxy_protocol.is_some()
+            || self.forwarding == Some(Forwarding::DirectReturn)
     }
 
     /// Refuses to let every client reach such a server from the load balancer's address, unless the stored service does so already.
@@ -85,7 +87,10 @@ impl Service {
             stored.is_some_and(|old| {
                 let mut endpoints = old.endpoints.iter();
                 (old.ports.contains(&port) || endpoints.any(|endpoint| endpoint.ends_with(&format!(":{port}"))))
-                    && !(had_acl || old.preserve_client_address || old.forwarding == Some(Forwarding::DirectReturn))
+                    && !(had_acl
+                        || old.preserve_client_address
+                        || old.proxy_protocol.is_some()
+                        || old.forwarding == Some(Forwarding::DirectReturn))
             })
         };
         // Another field manager may have set the ACL or the mode, and then they stay.
@@ -93,20 +98,28 @@ impl Service {
         let stays_closed = (had_acl && keeps(Setting::Allow))
             || stored.is_some_and(|old| {
                 (old.preserve_client_address && keeps(Setting::PreserveClientAddress))
+                    || (old.proxy_protocol.is_some() && keeps(Setting::ProxyProtocol))
                     || (old.forwarding == Some(Forwarding::DirectReturn)
                         && self.forwarding.is_none()
                         && keeps(Setting::Forwarding))
             });
         let mut ports = TRUSTING.into_iter();
         match ports.find(|(port, _)| self.has_port(*port) && !was_open(*port)) {
-            Some((port, consequence)) if self.acl.is_none() && !self.shows_clients() && !stays_closed => Err(invalid(
-                "allow",
-                format!(
-                    "is required on port {port}, because the servers see the load balancer's address in place of their clients', and \
-                     {consequence}; name the clients, or use spec.preserveClientAddress. If the servers do not trust that address, use \
+            Some((port, consequence))
+                if self.acl.is_none()
+                    && self.client_policy.get("authorization").is_none()
+                    && !self.shows_clients()
+                    && !stays_closed =>
+            {
+                Err(invalid(
+                    "allow",
+                    format!(
+                        "is required on port {port}, because the servers see the load balancer's address in place of their clients', and \
+                     {consequence}; name the clients, or use spec.proxyProtocol or spec.preserveClientAddress. If the servers do not trust that address, use \
                      spec.allow any"
-                ),
-            )),
+                    ),
+                ))
+            }
             _ => Ok(()),
         }
     }

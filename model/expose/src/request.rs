@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use guideway_resources::resource::Authorization;
+use guideway_resources::resource::{Authorization, BackendTrafficPolicySpec, ClientTrafficPolicySpec};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::endpoints::{Weight, endpoint, standby};
-use crate::{Error, Service, check, invalid};
+use crate::{Error, Service, check, invalid, policy};
 
 /// A BackendTrafficPolicy has at most this many targets.
 const MAX_PORTS: usize = 16;
@@ -18,8 +18,8 @@ const MAX_PORTS: usize = 16;
 pub(crate) const MAX_ITEMS: usize = 1000;
 
 /// The settings of a service. An update keeps those that it omits; `null`, `false` or an empty list returns one to its default.
-#[derive(Debug, Default, Serialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
 #[expect(clippy::struct_excessive_bools, reason = "the switches of a request")]
 pub struct Spec {
     /// Ports to listen on, at most 16; required for a new service.
@@ -28,7 +28,8 @@ pub struct Spec {
     /// TCP, UDP or TLS; it cannot change. Default: TCP, or TLS with `hostnames`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub protocol: Option<String>,
-    /// The servers as `HOST:PORT`, or as `HOST` for the ports of the service; required for a new service.
+    /// The servers as `HOST:PORT`, or as `HOST` for the ports of the service; required for a new service. `NAME=` before one names its
+    /// server.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub endpoints: Vec<String>,
     /// Endpoints to add, while the others stay. Only in a request.
@@ -46,7 +47,8 @@ pub struct Spec {
     /// Sends all connections to one healthy endpoint, and never to two at once.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub single_writer: bool,
-    /// The server names of a TLS service, which lets services share a port.
+    /// The server names of a TLS service, which lets services share a port. `*` takes the names that no other service has, and the
+    /// clients without one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hostnames: Vec<String>,
     /// Terminates TLS with a certificate that is ordered by ACME.
@@ -91,6 +93,23 @@ pub struct Spec {
     /// Closes sessions that have had no data for this long. Default: 1h, or 60s for UDP.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_timeout: Option<String>,
+    /// Sends each server the client's address in a PROXY protocol header: V1 or V2.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub proxy_protocol: Option<String>,
+    /// Terminates TLS with the certificate in this Secret.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<String>,
+    /// Answers each HTTP request with 308 and the same host, path and query over HTTPS. Such a service has no endpoints.
+    #[serde(rename = "redirectToHTTPS", skip_serializing_if = "std::ops::Not::not")]
+    pub redirect_to_https: bool,
+    /// Any other setting of a ClientTrafficPolicy. An update merges it into the stored ones.
+    #[serde(skip_serializing_if = "Map::is_empty")]
+    #[schemars(schema_with = "policy::settings_schema::<ClientTrafficPolicySpec>")]
+    pub client_policy: Map<String, Value>,
+    /// Any other setting of a BackendTrafficPolicy. An update merges it into the stored ones.
+    #[serde(skip_serializing_if = "Map::is_empty")]
+    #[schemars(schema_with = "policy::settings_schema::<BackendTrafficPolicySpec>")]
+    pub backend_policy: Map<String, Value>,
     /// Fields that return to their defaults before the others apply. Only in a request.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reset: Vec<Setting>,
@@ -118,6 +137,10 @@ pub enum Setting {
     Affinity,
     AffinityGroup,
     IdleTimeout,
+    ProxyProtocol,
+    Certificate,
+    ClientPolicy,
+    BackendPolicy,
 }
 
 /// `spec.forwarding.mode` of a BackendTrafficPolicy.
@@ -171,6 +194,11 @@ impl Service {
             affinity: switch("affinity")?,
             affinity_group: text(spec, "affinityGroup", dns_label)?,
             idle_timeout: text(spec, "idleTimeout", duration)?,
+            proxy_protocol: text(spec, "proxyProtocol", proxy_version)?,
+            certificate: text(spec, "certificate", not_empty)?,
+            redirect: field(spec, "redirectToHTTPS", "true or false")?,
+            client_policy: policy::CLIENT.read(spec)?,
+            backend_policy: policy::BACKEND.read(spec)?,
             reset: resets(spec)?,
         })
     }
@@ -234,6 +262,13 @@ fn list<T>(spec: &Value, name: &str, parse: fn(&str) -> Result<T, String>) -> Re
         .iter()
         .map(|text| parse(text).map_err(|rule| invalid(name, format!("{text:?} {rule}"))))
         .collect()
+}
+
+fn proxy_version(text: &str) -> Result<String, String> {
+    match text.to_ascii_uppercase() {
+        version if version == "V1" || version == "V2" => Ok(version),
+        _ => Err("must be V1 or V2".to_owned()),
+    }
 }
 
 fn not_empty(text: &str) -> Result<String, String> {

@@ -4,12 +4,15 @@
 //! without that.
 
 use guideway_resources::resource::{Authorization, Listener};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::check::Check;
 use crate::endpoints::{overlap, shown, without_port};
 use crate::manifest::{self, Protocol};
-use crate::{APPLY_MANAGER, Error, Forwarding, LABEL, MANAGER, Plan, Service, Setting, invalid, items};
+use crate::objects::ANY_HOSTNAME;
+use crate::{
+    APPLY_MANAGER, DASHBOARD_MANAGER, Error, Forwarding, LABEL, MANAGER, Plan, Service, Setting, invalid, items, policy,
+};
 
 /// The stored objects of a service. One that is missing is null.
 pub(crate) struct Stored<'a> {
@@ -52,11 +55,27 @@ impl<'a> Stored<'a> {
     }
 
     pub(crate) fn hostnames(&self) -> Vec<String> {
-        strings(
-            self.route
-                .iter()
-                .flat_map(|(_, route)| items(&route["spec"]["hostnames"])),
-        )
+        let Some((Protocol::Tls, route)) = self.route else {
+            return Vec::new();
+        };
+        if route["spec"]["hostnames"].is_array() {
+            return strings(items(&route["spec"]["hostnames"]));
+        }
+        let listeners = items(&self.gateway["spec"]["listeners"]).filter(|listener| listener["protocol"] == "TLS");
+        let names = listeners.map(|listener| listener["hostname"].as_str().unwrap_or(ANY_HOSTNAME));
+        names.map(str::to_owned).collect()
+    }
+
+    pub(crate) fn redirects(&self) -> bool {
+        self.route.is_none() && self.client_policy["spec"]["redirectToHTTPS"] == true
+    }
+
+    /// The Secret of a listener that terminates TLS, unless that is the one of the service's ACMECertificate.
+    pub(crate) fn own_certificate(&self, gateway_spec: &Value) -> Option<String> {
+        let mut secrets =
+            items(&gateway_spec["listeners"]).map(|listener| &listener["tls"]["certificateRefs"][0]["name"]);
+        let secret = secrets.find(|secret| secret.is_string())?;
+        (*secret != self.certificate["spec"]["secretName"]).then(|| secret.as_str().map(str::to_owned))?
     }
 
     /// The endpoints, without their ports if each server has those of the service.
@@ -79,13 +98,7 @@ impl Service {
     pub(crate) fn plan(mut self, objects: &[Value]) -> Result<Plan, Error> {
         let mut stored = Stored::of(&self.name, objects);
         stored.routes.retain(|route| !own_spec(route).is_null());
-        if let Some((protocol, _)) = stored.route {
-            if (self.protocol.is_some() || !self.hostnames.is_empty()) && self.protocol() != protocol {
-                let (name, protocol) = (self.name, protocol.name());
-                return Err(Error::OtherProtocol { name, protocol });
-            }
-            self.protocol = Some(protocol);
-        }
+        self.keep_protocol(&stored)?;
         let is_exported = [stored.backend, stored.gateway].into_iter().any(is_exported);
         if is_exported && !self.reset.is_empty() {
             let rule =
@@ -112,17 +125,23 @@ impl Service {
             stored.client_policy,
             &reset,
         )?;
-        let wanted = self.objects();
+        let mut wanted = self.objects();
+        keep_canaries(&self.name, &mut wanted, objects);
         let is_wanted = |object: &Value| {
             wanted
                 .iter()
                 .any(|one| manifest::reference(one) == manifest::reference(object))
         };
         self.check_names(objects.iter().filter(|one| is_wanted(one)))?;
-        let certificate = Some(stored.certificate).filter(|one| !one.is_null() && self.reset.contains(&Setting::Acme));
+        let certificate = Some(stored.certificate).filter(|one| {
+            !one.is_null() && !self.acme && (self.reset.contains(&Setting::Acme) || self.certificate.is_some())
+        });
         let obsolete = certificate
             .into_iter()
-            .chain(Some(stored.client_policy).filter(|one| !one.is_null() && reset.contains(&Setting::Allow)))
+            .chain(
+                Some(stored.client_policy)
+                    .filter(|one| !one.is_null() && reset.iter().any(|one| one.is_in_client_policy())),
+            )
             .chain(stored.routes)
             .filter(|object| !is_wanted(object));
         let endpoints = self.backend_endpoints();
@@ -143,6 +162,82 @@ impl Service {
         })
     }
 
+    /// Plans without the stored values. A policy that another field manager has settings in stays.
+    pub(crate) fn plan_whole(mut self, objects: &[Value]) -> Result<Plan, Error> {
+        if let Some(field) = [
+            ("addEndpoints", self.added.len()),
+            ("removeEndpoints", self.removed.len()),
+        ]
+        .into_iter()
+        .find_map(|(field, count)| (count > 0).then_some(field))
+        {
+            return Err(invalid(
+                field,
+                "is only for a request; list all endpoints in spec.endpoints",
+            ));
+        }
+        let stored = Stored::of(&self.name, objects);
+        let is_single_affinity = self.reset.contains(&Setting::Affinity);
+        self.reset.clear();
+        let has_foreign_settings = |policy: &Value| !policy.is_null() && has_other_managers(policy);
+        self.reset
+            .extend(has_foreign_settings(stored.policy).then_some(Setting::BackendPolicy));
+        self.reset
+            .extend(has_foreign_settings(stored.client_policy).then_some(Setting::ClientPolicy));
+        self.affinity |= self.is_udp() && self.ports.len() > 1 && !is_single_affinity;
+        let has_check = self.check.is_some();
+        if !self.redirects() {
+            self.check.get_or_insert(self.default_check(self.forwarding));
+        }
+        self.complete()?;
+        if self.single_writer && !has_check {
+            self.check_writer_port(&Value::Null)?;
+        }
+        let all = [
+            Setting::Allow,
+            Setting::PreserveClientAddress,
+            Setting::Forwarding,
+            Setting::ProxyProtocol,
+        ];
+        self.check_client_address(
+            crate::describe(&self.name, objects).as_ref(),
+            stored.client_policy,
+            &all,
+        )?;
+        let wanted = self.objects();
+        let references = Vec::from_iter(wanted.iter().map(manifest::reference));
+        let (kept, others): (Vec<&Value>, Vec<&Value>) =
+            (objects.iter()).partition(|object| references.contains(&manifest::reference(object)));
+        self.check_names(kept.into_iter())?;
+        let obsolete = others
+            .into_iter()
+            .filter(|object| object["metadata"]["labels"][LABEL] == self.name.as_str());
+        Ok(Plan {
+            deletions: obsolete.map(identity).collect(),
+            removed_endpoints: Vec::new(),
+            is_exported: true,
+            advice: Vec::new(),
+            objects: wanted,
+        })
+    }
+
+    /// An update can change neither the protocol nor whether the service redirects.
+    fn keep_protocol(&mut self, stored: &Stored<'_>) -> Result<(), Error> {
+        let name = self.name.clone();
+        if stored.redirects() {
+            if self.redirect.replace(true) == Some(false) {
+                return Err(invalid("redirectToHTTPS", "cannot be turned off; delete the service"));
+            }
+        } else if let Some((protocol, _)) = stored.route {
+            if (self.protocol.is_some() || !self.hostnames.is_empty()) && self.protocol() != protocol {
+                let protocol = protocol.name();
+                return Err(Error::OtherProtocol { name, protocol });
+            }
+            self.protocol = Some(protocol);
+        }
+        Ok(())
+    }
+
     /// Fails unless all of these stored objects belong to the service.
     fn check_names<'a>(&self, objects: impl Iterator<Item = &'a Value>) -> Result<(), Error> {
         let foreign = objects.filter(|object| object["metadata"]["labels"][LABEL] != self.name.as_str());
@@ -161,7 +256,12 @@ impl Service {
         self.close_on_down |= backend["healthCheck"]["sessionsOnDown"] == "Close" && keeps(Setting::CloseOnDown);
         self.single_writer |= backend["singleWriter"].is_object() && keeps(Setting::SingleWriter);
         self.quic |= has_quic(&gateway) && keeps(Setting::Quic);
-        self.acme |= is_terminated(&gateway) && keeps(Setting::Acme);
+        let certificate = stored.own_certificate(&gateway);
+        self.acme |=
+            is_terminated(&gateway) && certificate.is_none() && self.certificate.is_none() && keeps(Setting::Acme);
+        if self.certificate.is_none() && !self.acme && keeps(Setting::Certificate) {
+            self.certificate = certificate;
+        }
         if self.acme && self.issuer.is_none() && keeps(Setting::Issuer) {
             self.issuer = stored.issuer();
         }
@@ -172,7 +272,7 @@ impl Service {
         fill_policy(self, stored.policy);
         self.reset
             .retain(|setting| !setting.is_in_policy() || !stored.policy.is_null());
-        if self.check.is_none() {
+        if self.check.is_none() && !self.redirects() {
             let mode = serde_json::from_value(stored.policy["spec"]["forwarding"]["mode"].clone()).ok();
             let mode = self.forwarding.or(mode.filter(|_| keeps(Setting::Forwarding)));
             self.check = Some(check(self, stored.backend, mode, &stored.hostnames()));
@@ -186,6 +286,20 @@ impl Service {
             self.check_secret = kept(Setting::CheckSecret, &active["secretRef"]["name"]);
         }
         Ok(())
+    }
+}
+
+/// Keeps the rules of the routes that send a share to another Backend than the service's own.
+fn keep_canaries(name: &str, wanted: &mut [Value], stored: &[Value]) {
+    for route in stored {
+        let rules = &route["spec"]["rules"];
+        let has_canary = items(&rules[0]["backendRefs"]).any(|backend| backend["name"] != name);
+        let mut same = wanted
+            .iter_mut()
+            .filter(|one| has_canary && manifest::reference(one) == manifest::reference(route));
+        if let Some(one) = same.next() {
+            one["spec"]["rules"] = rules.clone();
+        }
     }
 }
 
@@ -253,7 +367,7 @@ fn fill_endpoints(service: &mut Service, objects: &Stored<'_>) {
                 .cloned(),
         );
     }
-    if own_spec(backend)["endpoints"].is_array() {
+    if own_spec(backend)["endpoints"].is_array() || fields_of(backend, DASHBOARD_MANAGER).is_some() {
         for given in service.endpoints.iter_mut().chain(&mut service.standbys) {
             if let Some(weight) = stored
                 .iter()
@@ -270,15 +384,45 @@ pub(crate) fn acl(policy_spec: &Value) -> Option<Authorization> {
     serde_json::from_value(policy_spec["authorization"].clone()).ok()
 }
 
-/// Keeps the ACL. After a reset, its policy stays only if that has other settings.
+/// Keeps the ACL and the other settings of the ClientTrafficPolicy. After a reset, the policy stays only if it has others.
 fn fill_acl(service: &mut Service, policy: &Value) {
-    if !service.reset.contains(&Setting::Allow) {
-        service.acl = service.acl.take().or_else(|| acl(&own_spec(policy)));
+    let own = own_spec(policy);
+    let mut settings = Value::Null;
+    if !service.reset.contains(&Setting::ClientPolicy) {
+        settings = Value::Object(client_settings(&own));
     }
-    let mut fields = policy["spec"].as_object().into_iter().flat_map(|spec| spec.keys());
-    if fields.all(|field| field == "targetRefs" || field == "authorization") {
-        service.reset.retain(|setting| *setting != Setting::Allow);
+    let replaces_acl = service.acl.is_some() || service.reset.contains(&Setting::Allow);
+    if let Some(fields) = settings.as_object_mut().filter(|_| replaces_acl) {
+        fields.shift_remove("authorization");
     }
+    policy::merge(&mut settings, &service.client_policy);
+    if !replaces_acl && settings.get("authorization").is_none() {
+        service.acl = acl(&own).filter(|acl| acl.allowed().is_some());
+    }
+    service.client_policy = settings;
+    if !has_other_managers(policy) {
+        service.reset.retain(|setting| !setting.is_in_client_policy());
+    }
+}
+
+/// The part of a ClientTrafficPolicy's `spec` that belongs in `clientPolicy`.
+pub(crate) fn client_settings(spec: &Value) -> Map<String, Value> {
+    let is_allow_list = acl(spec).is_some_and(|acl| acl.allowed().is_some());
+    policy::CLIENT.of(spec, if is_allow_list { &["authorization"] } else { &[] })
+}
+
+/// The part of a BackendTrafficPolicy's `spec` that belongs in `backendPolicy`.
+pub(crate) fn backend_settings(spec: &Value) -> Map<String, Value> {
+    let is_client_ip = spec["affinity"]["type"] == "ClientIP";
+    policy::BACKEND.of(spec, if is_client_ip { &["affinity.type"] } else { &[] })
+}
+
+/// Whether a field manager other than those of the service has written a part of `spec`.
+fn has_other_managers(object: &Value) -> bool {
+    items(&object["metadata"]["managedFields"]).any(|entry| {
+        let is_own = entry["manager"] == MANAGER || (entry["manager"] == APPLY_MANAGER && is_exported(object));
+        !is_own && entry["fieldsV1"].get("f:spec").is_some()
+    })
 }
 
 /// Keeps the settings of the policy that the service manages.
@@ -311,6 +455,22 @@ fn fill_policy(service: &mut Service, policy: &Value) {
         },
     );
     service.idle_timeout = service.idle_timeout.take().or(text(timeout));
+    let version = text(kept(Setting::ProxyProtocol, "/proxyProtocol/version"));
+    service.proxy_protocol = service.proxy_protocol.take().or(version);
+    let mut settings = Value::Null;
+    if !reset.contains(&Setting::BackendPolicy) {
+        let mut stored = backend_settings(&own);
+        // These parts are invalid without the setting that was reset.
+        if service.proxy_protocol.is_none() {
+            stored.shift_remove("proxyProtocol");
+        }
+        if own["affinity"]["type"] == "ClientIP" && !service.affinity {
+            stored.shift_remove("affinity");
+        }
+        settings = Value::Object(stored);
+    }
+    policy::merge(&mut settings, &service.backend_policy);
+    service.backend_policy = settings;
 }
 
 /// The health check if `check` is omitted.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::plan::ListenerName;
 
-pub use self::messages::{advice, explain};
+pub use self::messages::{advice, explain, summarize};
 
 /// A likely cause of traffic failures, in priority order: of several causes, the first becomes the condition's reason.
 /// The exception is [`Cause::ForwardingLoop`], which has the highest priority.
@@ -194,6 +194,14 @@ impl Cause {
                 | Cause::ProxyFallback
                 | Cause::ProbePending
                 | Cause::ProxiedConnections
+        )
+    }
+
+    /// Whether it says that connections to endpoints fail.
+    pub const fn is_of_connecting(self) -> bool {
+        matches!(
+            self,
+            Cause::ConnectRefused | Cause::ConnectTimeout | Cause::ConnectUnreachable
         )
     }
 

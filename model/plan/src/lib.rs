@@ -6,6 +6,7 @@
 pub mod ban;
 pub mod diagnosis;
 pub mod digest;
+mod explanation;
 pub mod fair;
 pub mod floating;
 pub mod flow;
@@ -20,6 +21,7 @@ pub mod session;
 pub mod trace;
 pub mod traffic;
 
+pub use self::explanation::Explanation;
 pub use guideway_resources::kind::Kind;
 pub use guideway_resources::object::{Object, ObjectKey};
 pub use guideway_resources::{certificate, duration, kind, meta, object, resource};

@@ -1,9 +1,12 @@
 //! Replicated records of the cluster's nodes.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
+
+use crate::Explanation;
 
 /// A member's ID, assigned at `init` or `join` and never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -144,12 +147,31 @@ pub struct NodeStats {
     /// Addresses from which it connects to endpoints.
     #[serde(default)]
     pub source_addresses: Vec<IpAddr>,
-    /// Faults of its host, each as a reason and a message with the remedy.
+    /// Faults of its host, each as a reason and a cause. Use [`NodeStats::add_host_problem`] and [`NodeStats::explained_problems`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub host_problems: Vec<(String, String)>,
+    /// The remedy of each, by reason.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub host_remedies: BTreeMap<String, String>,
     /// When each of them began, by reason.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub host_problems_since: Vec<(String, guideway_resources::meta::UnixMillis)>,
+}
+
+impl NodeStats {
+    /// Adds a fault of the host.
+    pub fn add_host_problem(&mut self, reason: &str, explanation: Explanation) {
+        self.host_problems.push((reason.to_owned(), explanation.cause));
+        self.host_remedies.insert(reason.to_owned(), explanation.remedy);
+    }
+
+    /// The faults of the host, each after its reason.
+    pub fn explained_problems(&self) -> impl Iterator<Item = (&str, Explanation)> {
+        self.host_problems.iter().map(|(reason, cause)| {
+            let remedy = self.host_remedies.get(reason).cloned().unwrap_or_default();
+            (reason.as_str(), Explanation::new(cause, remedy))
+        })
+    }
 }
 
 /// A node's I/O driver.

@@ -166,23 +166,36 @@ impl Pins {
     }
 
     /// Counts the UDP flows pinned to these endpoints, by the node with the winning hold.
-    pub fn flows_to(&self, endpoints: &BTreeSet<SocketAddr>) -> BTreeMap<NodeId, u64> {
-        self.count_to(endpoints, false)
+    pub fn flows_to(
+        &self,
+        endpoints: &BTreeSet<SocketAddr>,
+        counts: impl Fn(PoolNumber) -> bool,
+    ) -> BTreeMap<NodeId, u64> {
+        self.count_to(endpoints, false, counts)
     }
 
     /// Counts the clients that affinity pins to these endpoints, once for each pool, by the node with the winning hold.
-    pub fn clients_to(&self, endpoints: &BTreeSet<SocketAddr>) -> BTreeMap<NodeId, u64> {
-        self.count_to(endpoints, true)
+    pub fn clients_to(
+        &self,
+        endpoints: &BTreeSet<SocketAddr>,
+        counts: impl Fn(PoolNumber) -> bool,
+    ) -> BTreeMap<NodeId, u64> {
+        self.count_to(endpoints, true, counts)
     }
 
-    fn count_to(&self, endpoints: &BTreeSet<SocketAddr>, wants_clients: bool) -> BTreeMap<NodeId, u64> {
+    fn count_to(
+        &self,
+        endpoints: &BTreeSet<SocketAddr>,
+        wants_clients: bool,
+        counts: impl Fn(PoolNumber) -> bool,
+    ) -> BTreeMap<NodeId, u64> {
         let mut flows = BTreeMap::new();
         for (&(pool, holder), hold_map) in &self.hold_maps {
             let numbers = endpoints
                 .iter()
                 .filter_map(|address| self.endpoints.number(pool, *address));
             let numbers: BTreeSet<Number> = numbers.collect();
-            if numbers.is_empty() {
+            if numbers.is_empty() || !counts(pool) {
                 continue;
             }
             // Client-IP keys sort last. A count of flows skips them, since there may be a million.

@@ -215,6 +215,11 @@ impl Route {
 }
 
 impl ListenerService {
+    /// Whether it answers HTTP requests with a redirect, in place of a route.
+    pub fn redirects_to_https(&self) -> bool {
+        matches!(self, ListenerService::Opaque(listener) if listener.route.is_none() && listener.settings.redirects_to_https)
+    }
+
     /// The Gateway API listeners that share this socket group.
     pub fn names(&self) -> impl Iterator<Item = &ListenerName> {
         let (opaque, tls) = match self {

@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use crate::node::{Incarnation, NodeId, Protocol};
 use crate::plan::{ListenerName, Why};
 
+pub use self::address_match::ServerMatch;
 pub use self::events::{InvalidCursor, SessionEvent, SessionEventQuery, SessionEvents, WatchCursor, WatchCursors};
 pub use self::filter::SessionFilter;
 pub use self::handover::{Handover, HandoverFailure};
@@ -247,6 +248,11 @@ impl fmt::Display for SessionId {
 }
 
 impl SessionRow {
+    /// The namespace of its route; empty before it has one.
+    pub fn route_namespace(&self) -> &str {
+        self.route.split_once('/').map_or("", |(namespace, _)| namespace)
+    }
+
     /// The session's current forwarding mode. A handed-over session keeps the ID that the proxy gave it.
     pub fn forwarding(&self) -> ForwardingMode {
         match self.handover {

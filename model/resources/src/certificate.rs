@@ -19,7 +19,7 @@ use crate::resource::{Blob, ConfigMap, Secret};
 
 pub use self::client::ClientIdentity;
 pub use self::content::{Content, Unusable};
-pub use self::facts::certificate_info;
+pub use self::facts::{certificate_info, not_before};
 pub use self::key::InvalidKey;
 pub use crate::pem::{InvalidPem, authorities_of_pem};
 pub use crate::resource::sealed::{CertificateInfo, SecretInfo};

@@ -41,6 +41,10 @@ pub(crate) const DURATION_INPUT: &str = r"^\s*(0|([0-9]+(\.[0-9]+)?\s*[a-z]+\s*)
 /// A DNS name in user input: any case, with underscores and a trailing dot allowed.
 pub(crate) const DNS_NAME_INPUT: &str =
     r"^\s*[A-Za-z0-9_]([-A-Za-z0-9_]*[A-Za-z0-9_])?(\.[A-Za-z0-9_]([-A-Za-z0-9_]*[A-Za-z0-9_])?)*\.?\s*$";
+/// The name of a server. It begins with a letter, so that it is no IP address.
+pub(crate) const SERVER_NAME: &str = r"^[A-Za-z][-A-Za-z0-9_.]*$";
+/// The rule for the name of a server.
+pub const SERVER_NAME_RULE: &str = "must be a letter followed by letters, digits, '-', '_' and '.', such as web-1";
 /// URI with its scheme (RFC 3986).
 pub(crate) const URI: &str = r"^(([^:/?#]+):)(//([^/?#]*))([^?#]*)(\?([^#]*))?(#(.*))?";
 /// The name of a well-known CA set.
@@ -101,6 +105,7 @@ static FORMATS: LazyLock<Vec<Format>> = LazyLock::new(|| {
             DNS_NAME_INPUT,
             "must be a DNS name such as db.example.com, without scheme or port; write an international name in Punycode (xn--)",
         ),
+        (SERVER_NAME, SERVER_NAME_RULE),
         (URI, "must be a URI with scheme and authority, such as spiffe://example.com/service"),
         (
             WELL_KNOWN_AUTHORITIES,
@@ -184,13 +189,18 @@ pub(crate) fn is_port_name(text: &str) -> bool {
 pub const DURATION_RULE: &str =
     "must be a duration in whole milliseconds with a unit from ms to weeks, such as 500ms, 1.5s, 1h30m or 7d";
 
+/// Whether a text can be the field `server` of an endpoint.
+pub fn is_server_name(text: &str) -> bool {
+    text.len() <= 63 && matches(SERVER_NAME, text)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn every_pattern_compiles() {
-        assert_eq!(FORMATS.len(), 18);
+        assert_eq!(FORMATS.len(), 19);
     }
 
     #[test]

@@ -124,3 +124,12 @@ pub const SECOND_CHANCE_PROBES: u32 = 11;
 
 /// From this level on, a mirrored Service with `sessionAffinity: ClientIP` reports whether kube-proxy sees its clients.
 pub const KUBE_PROXY_AFFINITY: u32 = 11;
+
+/// Introduced the names of servers, their Drains, and the permission for those.
+pub const SERVERS: u32 = 11;
+
+/// A new user of a floating address does not derive the status of its other users again.
+pub const INDEPENDENT_USERS: u32 = 11;
+
+/// Introduced the redirect to HTTPS.
+pub const REDIRECTS: u32 = 11;

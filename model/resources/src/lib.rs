@@ -28,5 +28,6 @@ pub mod settings;
 pub mod srv;
 pub mod validation;
 
+pub use self::format::{SERVER_NAME_RULE, is_server_name};
 pub use crate::kind::Kind;
 pub use crate::object::{Object, ObjectKey};

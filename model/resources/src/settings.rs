@@ -56,6 +56,8 @@ pub struct ClientSettings {
     pub plaintext_hostname: Option<String>,
     /// The port range of a TCP or UDP listener, if one is in force. It starts at the listener's port.
     pub port_range: Option<PortRange>,
+    /// Whether a listener without a route redirects HTTP requests.
+    pub redirects_to_https: bool,
     /// The client certificate toward endpoints under a BackendTLSPolicy. Default: none.
     pub backend_certificate: Option<Arc<Certificate>>,
     /// The ACL, connection limits and rate limits.

@@ -38,7 +38,7 @@ const OWN_GROUP: &str = "guideway.dev";
 ///
 /// - `cluster-admin`: everything.
 /// - `admin`, for one namespace: what `edit` allows, its Roles and RoleBindings, rebalances, switchovers and closing sessions.
-/// - `edit`, for one namespace: its configuration, including Secrets.
+/// - `edit`, for one namespace: its configuration, including Secrets, and draining its servers.
 /// - `view`: reads configuration (except Secrets), sessions, pins, nodes, endpoint health and metrics.
 /// - `operator`: what `view` allows, drains, bans, rebalances, switchovers, moving floating addresses and closing sessions; no configuration.
 /// - `maintainer`: what `operator` allows, and changing existing routes and Backends, which hold the weights.
@@ -68,6 +68,7 @@ pub(crate) fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
         "edit" => {
             let mut rules = by_group(WRITE, level, |kind| is_configuration(kind) && kind.info().namespaced);
             rules.extend(rules_of("view", level));
+            rules.extend(server_drains(level));
             rules
         }
         "view" => {
@@ -124,6 +125,7 @@ pub(crate) fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
         "operator" => {
             let mut rules = rules_of("view", level);
             rules.push(rule(WRITE, &[OWN_GROUP], &["drains"]));
+            rules.extend(server_drains(level));
             if level >= level::FLOATING_ADDRESSES {
                 rules.push(rule(&["patch", "update"], &[OWN_GROUP], &["floatingaddresses"]));
             }
@@ -147,6 +149,10 @@ pub(crate) fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
         }
         _ => Vec::new(),
     }
+}
+
+fn server_drains(level: u32) -> Option<PolicyRule> {
+    (level >= level::SERVERS).then(|| rule(&["delete", "update"], &[OWN_GROUP], &["servers/drain"]))
 }
 
 /// Whether the role `view` can read this kind as configuration. Events must not reveal anything about other kinds.

@@ -74,7 +74,7 @@ pub fn inventory_with(state: &State, plan: Option<&Plan>, problems: &Problems) -
     for listener in plan.into_iter().flat_map(|plan| &plan.listeners) {
         for (name, served) in served_routes(&listener.service) {
             let availability = match served.as_slice() {
-                [] => Availability::Inactive,
+                [] if !listener.service.redirects_to_https() => Availability::Inactive,
                 _ => Availability::Up,
             };
             items.insert(Key::Listener(name.clone()), Item::of(availability));
@@ -89,7 +89,7 @@ pub fn inventory_with(state: &State, plan: Option<&Plan>, problems: &Problems) -
                 };
                 facts.listeners.insert(name.clone());
                 if pools.insert(Arc::as_ptr(&route.pool)) {
-                    facts.add_entries(state, &route.pool.entries);
+                    facts.add_entries(state, &route.namespace, &route.pool.entries);
                 }
             }
         }
@@ -109,13 +109,13 @@ pub fn inventory_with(state: &State, plan: Option<&Plan>, problems: &Problems) -
         }
     }
     for (name, mut facts) in routes {
-        let ejected = state.ejected_endpoints(&Name::new(&name.namespace, &name.name).key(facts.kind));
-        for (_, availability) in facts
-            .endpoints
-            .iter_mut()
-            .filter(|(address, _)| ejected.contains_key(address))
-        {
-            *availability = Availability::Down;
+        let key = Name::new(&name.namespace, &name.name).key(facts.kind);
+        let ejected = state.ejected_endpoints(&key);
+        let refuses_all = serving::refuses_all(state, &key);
+        for (address, availability) in &mut facts.endpoints {
+            if ejected.contains_key(address) || (refuses_all && *availability == Availability::Up) {
+                *availability = Availability::Down;
+            }
         }
         facts.add_to(name, &mut items);
     }
@@ -152,7 +152,7 @@ impl Item {
 }
 
 impl RouteInfo {
-    fn add_entries(&mut self, state: &State, entries: &[Entry]) {
+    fn add_entries(&mut self, state: &State, namespace: &str, entries: &[Entry]) {
         for entry in entries {
             let Entry::Endpoint { address, standing, .. } = entry else {
                 self.has_invalid_ref = true;
@@ -163,7 +163,7 @@ impl RouteInfo {
                 EndpointPhase::Down => Availability::Down,
                 EndpointPhase::Standby => Availability::Standby,
                 EndpointPhase::Draining
-                    if self.elects_endpoint && StateView::drain_effect(state, *address).is_none() =>
+                    if self.elects_endpoint && StateView::drain_effect(state, namespace, *address).is_none() =>
                 {
                     Availability::Standby
                 }

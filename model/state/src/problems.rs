@@ -1,16 +1,18 @@
 //! The one list of what is wrong in a cluster. The API adds what only the nodes know, and serves it as the kind Problem.
 
-mod remedy;
+mod stale;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use guideway_plan::Explanation;
 use guideway_plan::traffic::Key;
 use guideway_resources::kind::Kind;
 use guideway_resources::meta::{Condition, ConditionStatus, Timestamp, UnixMillis};
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::Drained;
 use guideway_status::condition::{ACCEPTED, CONFLICTED, PROGRAMMED, RESOLVED_REFS};
+use guideway_status::explain;
 use guideway_status::owner::Owner;
 
 use crate::serving::{self, Located};
@@ -59,31 +61,33 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// A problem of a node, from a message that has the cause and the remedy.
-    pub fn of_node(name: &str, reason: &str, message: &str, since: Option<Timestamp>) -> Entry {
-        Entry::new(("node", "Node", "", name), reason, message, since)
+    /// A problem of a node.
+    pub fn of_node(name: &str, reason: &str, explanation: Explanation, since: Option<Timestamp>) -> Entry {
+        Entry::new(("node", "Node", "", name), reason, explanation, since)
     }
 
-    /// A problem of the whole cluster, from a message that has the cause and the remedy.
-    pub fn of_cluster(reason: &str, message: &str, since: Option<Timestamp>) -> Entry {
-        Entry::new(("cluster", "Cluster", "", ""), reason, message, since)
+    /// A problem of the whole cluster.
+    pub fn of_cluster(reason: &str, explanation: Explanation, since: Option<Timestamp>) -> Entry {
+        Entry::new(("cluster", "Cluster", "", ""), reason, explanation, since)
     }
 
     fn new(
         (scope, kind, namespace, name): (&'static str, &'static str, &str, &str),
         reason: &str,
-        message: &str,
+        Explanation { cause, mut remedy }: Explanation,
         since: Option<Timestamp>,
     ) -> Entry {
-        let (cause, remedy) = remedy::split(message);
+        if remedy.is_empty() {
+            "check the nodes' logs".clone_into(&mut remedy);
+        }
         Entry {
             scope,
             kind,
             namespace: namespace.to_owned(),
             name: name.to_owned(),
             reason: reason.to_owned(),
-            cause: cause.to_owned(),
-            remedy: remedy.map_or_else(|| remedy::inspect(kind, namespace, name), str::to_owned),
+            cause,
+            remedy,
             severity: Severity::Error,
             since,
             revision: None,
@@ -99,33 +103,32 @@ impl Entry {
 pub fn list(state: &State, now: UnixMillis) -> Vec<Entry> {
     let mut all = Vec::new();
     for (_, node) in state.nodes().filter(|(_, node)| !node.live) {
-        let message = format!(
-            "the leader receives no heartbeats from it; start it, or check that the other nodes reach {}. Only if it is gone for good, \
-             run `guideway remove {}`",
-            node.facts.peer_address, node.facts.name
+        let name = &node.facts.name;
+        let explanation = Explanation::new(
+            "the leader receives no heartbeats from it",
+            format!(
+                "start it, or check that the other nodes reach {}. Only if it is gone for good, run `guideway remove {name}`",
+                node.facts.peer_address
+            ),
         );
-        all.push(Entry::of_node(
-            &node.facts.name,
-            "NodeLost",
-            &message,
-            Some(node.since.into()),
-        ));
+        all.push(Entry::of_node(name, "NodeLost", explanation, Some(node.since.into())));
     }
-    all.extend(
-        serving::located(state, now)
-            .into_iter()
-            .map(|found| of_traffic(state, found)),
-    );
+    all.extend(stale::names(state));
+    all.extend(serving::located(state, now).into_iter().map(of_traffic));
     all.extend(state.index().ours.iter().flat_map(|owner| of_listeners(state, owner)));
     all.extend(of_endpoints(state));
     for kind in [Kind::FloatingAddress, Kind::KubernetesSource, Kind::Drain] {
-        all.extend(state.list(kind, None, None).flat_map(of_cluster_object));
+        all.extend(
+            state
+                .list(kind, None, None)
+                .flat_map(|object| of_cluster_object(state, object)),
+        );
     }
     all.sort_by_key(|entry| entry.severity);
     all
 }
 
-fn of_traffic(state: &State, found: Located) -> Entry {
+fn of_traffic(found: Located) -> Entry {
     let Located {
         key,
         object,
@@ -143,10 +146,7 @@ fn of_traffic(state: &State, found: Located) -> Entry {
         (Key::Namespace(name), None) => ("namespace", "Namespace", &**name, &**name),
         (Key::Cluster | Key::Route(_) | Key::Endpoint(..), _) => ("cluster", "Cluster", "", ""),
     };
-    let mut entry = Entry::new(subject, &problem.reason, &problem.message, since);
-    if let Some(parts) = remedy::split_diagnosis(state, &problem.message) {
-        (entry.cause, entry.remedy) = parts;
-    }
+    let mut entry = Entry::new(subject, &problem.reason, problem.explanation, since);
     entry.revision = problem.revision;
     entry.with(if problem.is_down {
         Severity::Critical
@@ -169,11 +169,11 @@ fn of_listeners(state: &State, owner: &ObjectKey) -> Vec<Entry> {
         let is_programmed = conditions().any(|one| one.condition_type == PROGRAMMED && is_true(one));
         if let Some(failed) = failed.filter(|_| is_programmed) {
             let subject = ("gateway", owner.kind.info().name, &*owner.namespace, &*owner.name);
-            let message = format!("listener {:?}: {}", status.name, failed.message);
+            let explanation = explain::by_reason(failed).about(format_args!("listener {:?}", status.name));
             all.push(Entry::new(
                 subject,
                 &failed.reason,
-                &message,
+                explanation,
                 Some(failed.last_transition_time),
             ));
         }
@@ -204,24 +204,36 @@ fn of_endpoints(state: &State) -> Vec<Entry> {
         };
         let names = routes[..routes.len().min(NAMED_ROUTES)].join(", ");
         let since = (verdict.since != UnixMillis(0)).then(|| verdict.since.into());
-        Entry {
-            cause: format!("it fails the health check of {names}{more}: {}", verdict.reason),
-            remedy: "start or repair the server, or correct the check; `guideway get endpointhealths` has each node's result".to_owned(),
-            ..Entry::new(("endpoint", "Endpoint", namespace, &endpoint.to_string()), "EndpointDown", "", since)
-        }
+        let server = routes
+            .first()
+            .and_then(|route| state.server_name(&format!("{namespace}/{route}"), endpoint));
+        let server = server.map_or_else(|| "it".to_owned(), |name| format!("server {name}"));
+        let explanation = Explanation::new(
+            format!("{server} fails the health check of {names}{more}: {}", verdict.reason),
+            "start or repair the server, or correct the check; `guideway get endpointhealths` has each node's result",
+        );
+        let subject = ("endpoint", "Endpoint", namespace, &*endpoint.to_string());
+        Entry::new(subject, "EndpointDown", explanation, since)
     });
     entries.map(|entry| entry.with(Severity::Warning)).collect()
 }
 
-fn of_cluster_object(object: &Object) -> Vec<Entry> {
+fn of_cluster_object(state: &State, object: &Object) -> Vec<Entry> {
     let (kind, name) = (object.kind().info().name, &*object.meta().name);
+    let address = match object {
+        Object::FloatingAddress(floating) => floating.address(),
+        _ => None,
+    };
     let failed = |scope, conditions: &[Condition], severity| {
         let failed = conditions.iter().filter(|one| one.status != ConditionStatus::True);
         let entry = |one: &Condition| {
             Entry::new(
                 (scope, kind, "", name),
                 &one.reason,
-                &one.message,
+                match address {
+                    Some(address) => explain::address(state, address, one),
+                    None => explain::by_reason(one),
+                },
                 Some(one.last_transition_time),
             )
         };
@@ -231,27 +243,31 @@ fn of_cluster_object(object: &Object) -> Vec<Entry> {
         Object::FloatingAddress(address) => failed("address", &address.status.conditions, Severity::Error),
         Object::KubernetesSource(source) => failed("source", &source.status.conditions, Severity::Warning),
         Object::Drain(drain) => {
-            let message = match drain.spec.target.drained() {
-                Some(Drained::Endpoint(endpoint)) => {
-                    format!(
-                        "endpoint {endpoint} takes no new sessions; run `guideway undrain {endpoint}` when it is ready"
-                    )
+            let (subject, command) = match drain.spec.target.drained() {
+                Some(Drained::Endpoint(endpoint)) => (format!("endpoint {endpoint}"), format!("undrain {endpoint}")),
+                Some(Drained::Server {
+                    namespace,
+                    name: server,
+                }) => {
+                    let flag = namespace
+                        .map(|namespace| format!(" -n {namespace}"))
+                        .unwrap_or_default();
+                    (format!("server {server}"), format!("undrain {server}{flag}"))
                 }
-                Some(Drained::Node(node)) => {
-                    format!("node {node} takes no new sessions; run `guideway undrain {node}` when it is ready")
-                }
+                Some(Drained::Node(node)) => (format!("node {node}"), format!("undrain {node}")),
                 Some(Drained::Backend {
                     namespace,
                     name: backend,
-                }) => {
-                    format!(
-                        "Backend {namespace}/{backend} takes no new sessions; run `guideway delete drain {name}` when it is ready"
-                    )
-                }
+                }) => (format!("Backend {namespace}/{backend}"), format!("delete drain {name}")),
                 None => return Vec::new(),
             };
+            let explanation = Explanation::new(
+                format!("{subject} takes no new sessions"),
+                format!("run `guideway {command}` when it is ready"),
+            );
             let since = drain.metadata.creation_timestamp;
-            vec![Entry::new(("drain", kind, "", name), "Drained", &message, since).with(Severity::Info)]
+            let namespace = drain.spec.target.namespace().unwrap_or_default();
+            vec![Entry::new(("drain", kind, namespace, name), "Drained", explanation, since).with(Severity::Info)]
         }
         _ => Vec::new(),
     }

@@ -14,7 +14,7 @@ use guideway_resources::resource::PolicyRule;
 use crate::state::State;
 
 pub use self::cover::{GrantRefusal, check_binding, check_rules};
-pub use self::held::{Grant, Held, held};
+pub use self::held::{Grant, Held, bound_namespaces, held};
 
 /// The group whose members may do everything, whatever the roles say.
 pub const MASTERS: &str = "system:masters";

@@ -161,6 +161,10 @@ impl<'a> Reviewer<'a> {
                         ));
                         Some(route)
                     }
+                    None if opaque.settings.redirects_to_https => {
+                        self.add_step("no route is attached to it: the client is redirected to HTTPS");
+                        None
+                    }
                     None => {
                         self.add_step("no route is attached to it: the session is closed");
                         None
@@ -176,6 +180,17 @@ impl<'a> Reviewer<'a> {
             );
         }
         self.review.route = Some(format!("{}/{}", route.namespace, route.name));
+        let client = self.request.client.ip();
+        let bans = self.state.ban_table(|ban| !ban.has_expired(self.state.time()));
+        if self
+            .review
+            .listener
+            .as_ref()
+            .is_some_and(|listener| bans.is_banned(listener, client))
+        {
+            self.add_step(format!("a Ban covers {client}: the session is refused"));
+            return None;
+        }
         Some((route.pool.key_socket(socket, range), route))
     }
 
@@ -316,7 +331,7 @@ impl<'a> Reviewer<'a> {
             if let (Some(why), Ok(_)) = (pool.balancing.why(), &choice) {
                 return self.by_algorithm(pool, hash, why);
             }
-            self.by_tables(pool, kind, hash);
+            self.by_tables(route, kind, hash);
         }
         let choice = choice.map(|choice| self.within_family(pool, hash, choice));
         self.conclude(pool, hash, choice);
@@ -429,7 +444,8 @@ impl<'a> Reviewer<'a> {
     }
 
     /// Explains the table lookups.
-    fn by_tables(&mut self, pool: &Pool, kind: KeyKind, hash: u64) {
+    fn by_tables(&mut self, route: &Route, kind: KeyKind, hash: u64) {
+        let pool = &*route.pool;
         if kind.is_pinned() {
             for phase in &pool.past {
                 let found = phase
@@ -465,7 +481,7 @@ impl<'a> Reviewer<'a> {
         {
             let drain = self
                 .state
-                .is_draining(*address)
+                .is_draining(&route.namespace, *address)
                 .filter(|_| matches!(standing, EndpointPhase::Draining | EndpointPhase::Closing));
             let by = drain.map(|drain| format!(", because of Drain {}", drain.metadata.name));
             self.add_step(format!(

@@ -13,6 +13,7 @@ mod overrides;
 mod overview;
 mod route;
 
+use guideway_plan::Explanation;
 pub use guideway_status::healthy::ENDPOINTS_DOWN;
 
 pub use self::affected::{created_between, routes_using};
@@ -25,6 +26,7 @@ pub use self::leftovers::leftovers;
 pub use self::losses::ChangeEffect;
 pub(crate) use self::overview::{Located, located};
 pub use self::overview::{Problems, object_problems, problems};
+pub(crate) use self::route::refuses_all;
 pub use self::route::{connect_targets, diagnosed_causes, pending_step, route_name, route_problems, subjects};
 
 /// A reason why clients are not served.
@@ -33,7 +35,7 @@ pub struct Problem {
     /// In CamelCase, like that of a condition.
     pub reason: String,
     /// The cause and the remedy.
-    pub message: String,
+    pub explanation: Explanation,
     /// Whether no client can be served.
     pub is_down: bool,
     /// Whether it comes from probes or traffic, and so may outlast its cause.
@@ -43,20 +45,20 @@ pub struct Problem {
 }
 
 impl Problem {
-    fn degraded(reason: &str, message: impl Into<String>) -> Problem {
+    fn degraded(reason: &str, explanation: Explanation) -> Problem {
         Problem {
             reason: reason.to_owned(),
-            message: message.into(),
+            explanation,
             is_down: false,
             is_observed: false,
             revision: None,
         }
     }
 
-    fn down(reason: &str, message: impl Into<String>) -> Problem {
+    fn down(reason: &str, explanation: Explanation) -> Problem {
         Problem {
             is_down: true,
-            ..Problem::degraded(reason, message)
+            ..Problem::degraded(reason, explanation)
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Resolves backendRefs.
 
+use guideway_plan::Explanation;
 use guideway_resources::kind::Kind;
 use guideway_resources::level;
 use guideway_resources::mirror::OTHER_SOURCE;
@@ -46,6 +47,8 @@ pub struct RefError {
     pub reason: RefReason,
     /// Names the backendRef and its error.
     pub message: String,
+    /// The same in two parts.
+    pub explanation: Explanation,
 }
 
 /// Reasons for `ResolvedRefs=False`, in priority order, which the Gateway API leaves open. Permission and kind come
@@ -89,10 +92,15 @@ pub fn resolve<'a>(
     backend: &BackendRef,
 ) -> Result<Referent<'a>, RefError> {
     let name = Name::new(backend.namespace_or(&route.namespace), &backend.name);
-    let error = |reason, problem: String| RefError {
-        reason,
-        message: format!("{} {name}: {problem}", backend.kind),
+    let explained = |reason, explanation: Explanation| {
+        let explanation = explanation.about(format_args!("{} {name}", backend.kind));
+        RefError {
+            reason,
+            message: explanation.to_string(),
+            explanation,
+        }
     };
+    let error = |reason, cause: String| explained(reason, Explanation::new(cause, ""));
     // Check the grant first, so that the result does not reveal whether the object exists in another namespace.
     if !permits(state, route, (&backend.group, &backend.kind), &name) {
         return Err(error(RefReason::RefNotPermitted, not_permitted(route, &name)));
@@ -105,8 +113,7 @@ pub fn resolve<'a>(
             return Err(error(RefReason::BackendNotFound, "there is no such Service".to_owned()));
         };
         if service.spec.service_type == ServiceType::ExternalName {
-            check_external_name(state, service)
-                .map_err(|problem| error(RefReason::BackendNotFound, problem.to_owned()))?;
+            check_external_name(state, service).map_err(|problem| explained(RefReason::BackendNotFound, problem))?;
         }
         service_port(service, backend.port, protocol_of(route.kind))
             .map(|port| Referent::Service(service, port))
@@ -122,20 +129,24 @@ pub fn resolve<'a>(
                 .iter()
                 .any(|endpoint| endpoint.port == port || endpoint.srv.is_some())
         {
-            let problem = format!("it has no endpoint at port {port}; leave out the port to use all its endpoints");
-            return Err(error(RefReason::BackendNotFound, problem));
+            let problem = Explanation::new(
+                format!("it has no endpoint at port {port}"),
+                "leave out the port to use all its endpoints",
+            );
+            return Err(explained(RefReason::BackendNotFound, problem));
         }
         if found.spec.single_writer.is_some() && backend.weight > 0 {
             check_single_writer(state, route, backend, found)
-                .map_err(|(reason, problem)| error(reason, problem.to_owned()))?;
+                .map_err(|(reason, problem)| explained(reason, problem))?;
         }
         Ok(Referent::Backend(found, backend.port))
     } else {
-        let problem = format!(
-            "kind {:?} of group {:?} cannot be a backend; use a Service or a Backend of group \"guideway.dev\"",
+        let cause = format!(
+            "kind {:?} of group {:?} cannot be a backend",
             backend.kind, backend.group
         );
-        Err(error(RefReason::InvalidKind, problem))
+        let remedy = "use a Service or a Backend of group \"guideway.dev\"";
+        Err(explained(RefReason::InvalidKind, Explanation::new(cause, remedy)))
     }
 }
 
@@ -145,7 +156,7 @@ fn check_single_writer(
     route: &ObjectKey,
     reference: &BackendRef,
     backend: &Backend,
-) -> Result<(), (RefReason, &'static str)> {
+) -> Result<(), (RefReason, Explanation)> {
     let weighted = (state.route(route)).map_or(0, |route| {
         route
             .spec
@@ -156,24 +167,36 @@ fn check_single_writer(
     });
     let mut ports = backend.spec.endpoints.iter().map(|endpoint| endpoint.port);
     if route.kind == Kind::UdpRoute || quic_attachments(state, route).contains(&true) {
-        let problem = "singleWriter supports only TCP; use another Backend for UDP and QUIC";
+        let problem = Explanation::new("singleWriter supports only TCP", "use another Backend for UDP and QUIC");
         Err((RefReason::UnsupportedProtocol, problem))
     } else if weighted > 1 {
-        let problem = "a Backend with singleWriter cannot share a route's traffic; give the other backendRefs weight 0";
+        let problem = Explanation::new(
+            "a Backend with singleWriter cannot share a route's traffic",
+            "give the other backendRefs weight 0",
+        );
         Err((RefReason::InvalidKind, problem))
     } else if reference.port.is_some_and(|wanted| ports.any(|port| port != wanted)) {
-        let problem = "with singleWriter, a route must use all of its endpoints; leave out the port";
+        let problem = Explanation::new(
+            "with singleWriter, a route must use all of its endpoints",
+            "leave out the port",
+        );
         Err((RefReason::BackendNotFound, problem))
     } else {
         Ok(())
     }
 }
 
-fn check_external_name(state: &dyn StateView, service: &Service) -> Result<(), &'static str> {
+fn check_external_name(state: &dyn StateView, service: &Service) -> Result<(), Explanation> {
     if state.level() < level::EXTENDED_CHECKS {
-        Err("it is of type ExternalName, which has no endpoints; use a Backend with the DNS name")
+        Err(Explanation::new(
+            "it is of type ExternalName, which has no endpoints",
+            "use a Backend with the DNS name",
+        ))
     } else if service.spec.ports.is_empty() {
-        Err("it is of type ExternalName and lists no port; add the port to its spec.ports")
+        Err(Explanation::new(
+            "it is of type ExternalName and lists no port",
+            "add the port to its spec.ports",
+        ))
     } else {
         Ok(())
     }

@@ -1,13 +1,15 @@
 //! Aggregates the live nodes' bind results for a listener.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use guideway_plan::Explanation;
 use guideway_plan::member::NodeRecord;
 use guideway_plan::node::{BindAddress, BindFailure, BindResult, SocketKey};
 use guideway_resources::meta::ConditionStatus;
 
 use crate::condition::enumerate;
 use crate::floating_address::{PENDING, announced};
+use crate::remedy::remedy;
 use crate::view::StateView;
 
 /// The live nodes' bind results for a set of socket groups.
@@ -16,6 +18,8 @@ pub(crate) struct Binds {
     live: usize,
     /// One sentence for each node and address that failed.
     failed: Vec<String>,
+    /// The names of those nodes, by what they cannot do.
+    failed_nodes: BTreeMap<String, BTreeSet<String>>,
     /// Addresses that no live node has.
     nonlocal: Vec<String>,
     /// Why floating addresses cannot be announced.
@@ -70,6 +74,14 @@ impl Binds {
     fn add_node(&mut self, node: &NodeRecord, sockets: &BTreeSet<SocketKey>) {
         let mut waits = false;
         for socket in sockets {
+            if let Some(BindResult::Failed(failure)) = node.binds.get(socket) {
+                let verb = match failure.errno {
+                    BindFailure::NOT_FORWARDED => "forward",
+                    _ => "bind",
+                };
+                let what = format!("cannot {verb} port {}: {}", socket.port, failure.message);
+                (self.failed_nodes.entry(what).or_default()).insert(node.facts.name.clone());
+            }
             match node.binds.get(socket) {
                 Some(BindResult::Bound) => {}
                 Some(BindResult::Failed(failure)) if failure.errno == BindFailure::NOT_FORWARDED => {
@@ -89,16 +101,34 @@ impl Binds {
         }
     }
 
+    /// The failures, with one clause for all nodes that have the same; or else the addresses that no node has.
+    pub(crate) fn explanation(&self) -> Option<Explanation> {
+        if self.failed_nodes.is_empty() {
+            let is_nonlocal = self.unannounceable.is_empty() && !self.nonlocal.is_empty();
+            return is_nonlocal.then(|| self.explain_nonlocal());
+        }
+        let clauses = (self.failed_nodes.iter())
+            .map(|(what, nodes)| format!("{} {what}", enumerate(&Vec::from_iter(nodes), ", ")));
+        Some(Explanation::new(
+            enumerate(&Vec::from_iter(clauses), "; "),
+            remedy("PortNotBound"),
+        ))
+    }
+
+    fn explain_nonlocal(&self) -> Explanation {
+        Explanation::new(
+            format!("no live node has the address {}", enumerate(&self.nonlocal, ", ")),
+            "add it to an IPAddressPool, assign it to a node yourself, or correct spec.addresses",
+        )
+    }
+
     pub(crate) fn verdict(&self) -> Verdict {
         if !self.failed.is_empty() {
             Verdict::Failed(enumerate(&self.failed, "; "))
         } else if !self.unannounceable.is_empty() {
             Verdict::NotLocal(enumerate(&self.unannounceable, "; "))
         } else if !self.nonlocal.is_empty() {
-            Verdict::NotLocal(format!(
-                "no live node has the address {}; add it to an IPAddressPool, assign it to a node yourself, or correct spec.addresses",
-                enumerate(&self.nonlocal, ", ")
-            ))
+            Verdict::NotLocal(self.explain_nonlocal().to_string())
         } else if !self.pending.is_empty() {
             Verdict::Pending(format!(
                 "waiting for node {} to bind it",

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use guideway_plan::Explanation;
 use guideway_resources::meta::{Condition, ConditionStatus, Timestamp};
 
 /// Whether the object is valid and accepted by this controller.
@@ -41,6 +42,9 @@ pub const UP_TO_DATE: &str = "guideway.dev/UpToDate";
 /// Whether a route's new TCP connections survive the loss of their node. A route that asks for mode Proxy does not have it.
 pub const SURVIVES_NODE_LOSS: &str = "guideway.dev/SurvivesNodeLoss";
 
+/// Whether a forwarded route has open connections in the proxy, which would not survive their node; never False.
+pub const PROXIED_CONNECTIONS: &str = "guideway.dev/ProxiedConnections";
+
 /// Whether a Service has a selector but no EndpointSlice, and so no endpoints; never False.
 ///
 /// Guideway does not select pods. A Service's endpoints come from the EndpointSlices labelled with its name.
@@ -68,7 +72,10 @@ pub(crate) struct Derived {
     pub(crate) condition_type: &'static str,
     pub(crate) status: ConditionStatus,
     pub(crate) reason: &'static str,
+    /// The stored text, whose wording is fixed for each cluster level.
     pub(crate) message: String,
+    /// For the list of problems, which derives the condition again when it is read.
+    pub(crate) explanation: Option<Explanation>,
 }
 
 impl Derived {
@@ -79,6 +86,7 @@ impl Derived {
             status: ConditionStatus::True,
             reason,
             message: message.into(),
+            explanation: None,
         }
     }
 
@@ -95,6 +103,18 @@ impl Derived {
         Derived {
             status: ConditionStatus::Unknown,
             ..Derived::holds(condition_type, reason, message)
+        }
+    }
+
+    /// A condition with status False, whose message is a cause and a remedy.
+    pub(crate) fn fails_with(condition_type: &'static str, reason: &'static str, explanation: Explanation) -> Derived {
+        Derived::fails(condition_type, reason, explanation.to_string()).explained(explanation)
+    }
+
+    pub(crate) fn explained(self, explanation: impl Into<Option<Explanation>>) -> Derived {
+        Derived {
+            explanation: explanation.into(),
+            ..self
         }
     }
 

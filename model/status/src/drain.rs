@@ -54,7 +54,10 @@ pub fn missing_target(state: &dyn StateView, target: Drained<'_>) -> Option<Stri
             state.get(&key).is_none().then(|| format!("there is no {key}"))
         }
         Drained::Node(name) if state.node_named(name).is_none() => Some(format!("there is no {target}")),
-        Drained::Endpoint(_) | Drained::Node(_) => None,
+        Drained::Server { namespace, name } if !state.is_server(namespace, name) => {
+            Some(format!("there is no {target}"))
+        }
+        Drained::Endpoint(_) | Drained::Server { .. } | Drained::Node(_) => None,
     }
 }
 
@@ -68,10 +71,12 @@ fn accepted(state: &dyn StateView, drain: &Drain) -> Derived {
         Some(message) => not_found(message),
         None => {
             let message = match target {
-                Drained::Endpoint(_) | Drained::Backend { .. } if drain.spec.affinity == DrainAffinity::Keep => {
+                Drained::Endpoint(_) | Drained::Backend { .. } | Drained::Server { .. }
+                    if drain.spec.affinity == DrainAffinity::Keep =>
+                {
                     format!("{target} takes no new clients")
                 }
-                Drained::Endpoint(_) => format!("{target} takes no new sessions"),
+                Drained::Endpoint(_) | Drained::Server { .. } => format!("{target} takes no new sessions"),
                 Drained::Backend { .. } => format!("the endpoints of {target} take no new sessions"),
                 Drained::Node(_) if state.level() >= level::FLOATING_ADDRESSES => format!(
                     "{target} gives up its floating addresses and Raft leadership, and is not ready (/readyz); clients that \

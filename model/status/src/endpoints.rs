@@ -7,7 +7,7 @@ use std::sync::Arc;
 use guideway_maglev::Target;
 use guideway_resources::kind::Kind;
 use guideway_resources::name::Name;
-use guideway_resources::object::Object;
+use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{
     AnyRoute, Backend, EndpointConditions, EndpointSlice, IpProtocol, Service, ServicePort,
 };
@@ -108,16 +108,16 @@ impl Found {
     }
 
     /// Applies Drains: drained endpoints keep their sessions, except flows that are to be rebalanced.
-    pub fn drained(mut self, state: &dyn StateView, flows: bool) -> Found {
-        let keeps = |address: &SocketAddr| match state.drain_effect(*address) {
+    pub fn drained(mut self, state: &dyn StateView, route: &ObjectKey) -> Found {
+        let flows = route.kind == Kind::UdpRoute;
+        let keeps = |address: &SocketAddr| match state.drain_effect(&route.namespace, *address) {
             Some(drain_effect) => !(flows && drain_effect.rebalances_flows),
             None => true,
         };
         self.draining.retain(keeps);
-        for (address, _) in self
-            .ready
-            .extract_if(.., |(address, _)| state.drain_effect(*address).is_some())
-        {
+        for (address, _) in self.ready.extract_if(.., |(address, _)| {
+            state.drain_effect(&route.namespace, *address).is_some()
+        }) {
             if keeps(&address) {
                 self.draining.insert(address);
             }

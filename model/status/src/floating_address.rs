@@ -2,9 +2,11 @@
 
 mod hook;
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use guideway_plan::floating::{Assignment, BgpState, ProblemKind, WITHDRAWN};
+use guideway_plan::Explanation;
+use guideway_plan::floating::{AddressProblem, Assignment, BgpState, ProblemKind, WITHDRAWN};
 use guideway_plan::node::NodeId;
 use guideway_resources::level;
 use guideway_resources::resource::{
@@ -110,10 +112,10 @@ pub(crate) fn announced(state: &dyn StateView, address: IpAddr) -> Derived {
     let holders = holders(state, address);
     let mut problems = problems(state, address);
     // A node that gets no heartbeats takes the owner for a foreign host, so only the owner's own report counts.
-    problems.retain(|(node, ..)| holders.is_empty() || holders.contains(node));
+    problems.retain(|one| holders.is_empty() || holders.contains(&one.node));
     let conflicts: Vec<_> = problems
         .iter()
-        .filter(|(_, kind, _)| *kind == ProblemKind::AddressInUse)
+        .filter(|one| one.problem.kind == ProblemKind::AddressInUse)
         .cloned()
         .collect();
     if let Some(failure) = failure(ANNOUNCED, &conflicts) {
@@ -145,7 +147,7 @@ pub(crate) fn announced(state: &dyn StateView, address: IpAddr) -> Derived {
     let mut candidates = state
         .serving_nodes()
         .filter(|(node, record)| record.live && !drained.contains(node));
-    if candidates.any(|(node, _)| problems.iter().all(|(other, ..)| *other != node)) {
+    if candidates.any(|(node, _)| problems.iter().all(|one| one.node != node)) {
         let message = match has_hook(state, address) {
             true => "waiting for a majority of the voters to elect an owner",
             false => "waiting for a node to announce it",
@@ -188,30 +190,34 @@ fn advertised(state: &dyn StateView, address: IpAddr) -> Derived {
             "BgpQueryFailed",
             format!("on loopback of node {nodes}, whose BGP daemon cannot be queried: {cause}"),
         ),
-        Some(BgpState::NotAdvertised) => Derived::fails(
+        Some(BgpState::NotAdvertised) => Derived::fails_with(
             ANNOUNCED,
             "NotAdvertised",
-            format!(
-                "the BGP daemon of node {nodes} does not advertise it; run `guideway bgp-config` again and reload the daemon"
+            Explanation::new(
+                format!("the BGP daemon of node {nodes} does not advertise it"),
+                "run `guideway bgp-config` again and reload the daemon",
             ),
         ),
-        Some(BgpState::SessionsDown) => Derived::fails(
+        Some(BgpState::SessionsDown) => Derived::fails_with(
             ANNOUNCED,
             "BgpSessionsDown",
-            format!("node {nodes} has no established BGP session; check the daemon, its peers and the password"),
-        ),
-        None => Derived::unknown(
-            ANNOUNCED,
-            "NoBgpDaemon",
-            format!(
-                "on loopback of node {nodes}, where no BGP daemon was seen; start one with the output of `guideway bgp-config`"
+            Explanation::new(
+                format!("node {nodes} has no established BGP session"),
+                "check the daemon, its peers and the password",
             ),
         ),
+        None => {
+            let explanation = Explanation::new(
+                format!("on loopback of node {nodes}, where no BGP daemon was seen"),
+                "start one with the output of `guideway bgp-config`",
+            );
+            Derived::unknown(ANNOUNCED, "NoBgpDaemon", explanation.to_string()).explained(explanation)
+        }
     }
 }
 
 /// Whether the address would survive the loss of a node, and every live node could take it.
-fn failover_ready(state: &dyn StateView, address: IpAddr, has_spare: bool) -> Derived {
+pub(crate) fn failover_ready(state: &dyn StateView, address: IpAddr, has_spare: bool) -> Derived {
     let mut blocked = Vec::new();
     // A node without a usable interface sends no heartbeats, and its own problem says why.
     let sends = |kind: Option<ProblemKind>| {
@@ -242,11 +248,8 @@ fn failover_ready(state: &dyn StateView, address: IpAddr, has_spare: bool) -> De
             "allow UDP broadcast (IPv6: multicast) to failover.port on the pool's interface, and check that the nodes share \
              a segment"
         };
-        let message = format!(
-            "no heartbeats pass between nodes {}; {remedy}",
-            enumerate(&blocked, "; ")
-        );
-        return Derived::fails(FAILOVER_READY, "HeartbeatsBlocked", message);
+        let cause = format!("no heartbeats pass between nodes {}", enumerate(&blocked, "; "));
+        return Derived::fails_with(FAILOVER_READY, "HeartbeatsBlocked", Explanation::new(cause, remedy));
     }
     if let Some(failing) = hook::failing(state, address, FAILOVER_READY) {
         return failing;
@@ -290,22 +293,35 @@ fn standbys(state: &dyn StateView, assignment: &Assignment, holders: &[NodeId]) 
     nodes
 }
 
-fn problems(state: &dyn StateView, address: IpAddr) -> Vec<(NodeId, ProblemKind, String)> {
+/// A node's problem with an address.
+#[derive(Clone)]
+struct NodeProblem {
+    node: NodeId,
+    name: String,
+    problem: AddressProblem,
+}
+
+fn problems(state: &dyn StateView, address: IpAddr) -> Vec<NodeProblem> {
     let problems = state.address_reports(address).filter_map(|(node, report)| {
-        let problem = report.problem.as_ref()?;
-        Some((
+        Some(NodeProblem {
             node,
-            problem.kind,
-            format!("node {:?}: {}", name(state, node), problem.message),
-        ))
+            name: name(state, node),
+            problem: report.problem.clone()?,
+        })
     });
     problems.collect()
 }
 
-fn failure(condition: &'static str, problems: &[(NodeId, ProblemKind, String)]) -> Option<Derived> {
-    let kind = problems.iter().map(|(_, kind, _)| *kind).min()?;
-    let messages: Vec<&String> = problems.iter().map(|(.., message)| message).collect();
-    Some(Derived::fails(condition, kind.reason(), enumerate(&messages, "; ")))
+fn failure(condition: &'static str, problems: &[NodeProblem]) -> Option<Derived> {
+    let kind = problems.iter().map(|one| one.problem.kind).min()?;
+    let messages = (problems.iter()).map(|one| format!("node {:?}: {}", one.name, one.problem.message));
+    let mut nodes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for one in problems {
+        nodes.entry(&one.problem.message).or_default().push(&one.name);
+    }
+    let causes = (nodes.iter()).map(|(message, names)| format!("on {}, {message}", enumerate(names, ", ")));
+    let explanation = Explanation::new(enumerate(&Vec::from_iter(causes), "; "), "");
+    Some(Derived::fails(condition, kind.reason(), enumerate(&Vec::from_iter(messages), "; ")).explained(explanation))
 }
 
 fn name(state: &dyn StateView, node: NodeId) -> String {

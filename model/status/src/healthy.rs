@@ -1,14 +1,18 @@
 //! The `guideway.dev/Healthy` condition, from the nodes' findings and from configuration that blocks all traffic.
 
+mod sightings;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use guideway_plan::diagnosis::{Cause, Finding, Subject};
+use guideway_plan::Explanation;
+use guideway_plan::diagnosis::{Cause, Subject};
 use guideway_plan::plan::ListenerName;
 use guideway_resources::level;
 use guideway_resources::meta::ConditionStatus;
 use guideway_resources::name::Name;
 use guideway_resources::resource::{AnyRoute, ListenerStatus, ParentReference};
 
+use self::sightings::Sighting;
 use crate::addresses::gateway_key;
 use crate::attach::{Attachment, selects};
 use crate::backend_ref::{RefReason, resolve};
@@ -24,9 +28,14 @@ use crate::wording;
 
 /// The reason of a route whose endpoints all fail their health checks.
 pub const ENDPOINTS_DOWN: &str = "EndpointsDown";
-/// The message for [`ENDPOINTS_DOWN`].
-pub const ENDPOINTS_DOWN_MESSAGE: &str =
-    "every endpoint fails its health check; `guideway get endpointhealths` has the errors";
+
+/// The text for [`ENDPOINTS_DOWN`].
+pub fn endpoints_down() -> Explanation {
+    Explanation::new(
+        "every endpoint fails its health check",
+        "`guideway get endpointhealths` has the errors",
+    )
+}
 
 const UNSUPPORTED_KIND: &str = "UnsupportedKind";
 const ADDRESS_NOT_USABLE: &str = "AddressNotUsable";
@@ -55,16 +64,20 @@ pub(crate) fn of_route(
     if let Some(condition) = not_valid(state, refusing) {
         return Some(condition);
     }
-    let verdicts: Vec<(&str, Verdict)> = names.iter().map(|name| (*name, verdict(state, owner, name))).collect();
+    let verdicts: Vec<(&str, Verdict)> = names
+        .iter()
+        .map(|name| (*name, binds(state, owner, name).verdict()))
+        .collect();
+    let explain_binds = || names.iter().find_map(|name| binds(state, owner, name).explanation());
     let unbound = verdicts.iter().filter_map(|(name, verdict)| match verdict {
         Verdict::Failed(message) => Some(format!("listener {name:?}: {message}")),
         Verdict::NotLocal(_) | Verdict::Pending(_) | Verdict::Bound => None,
     });
     if let Some(message) = unbound.reduce(|all, next| format!("{all}; {next}")) {
-        return Some(Derived::fails(HEALTHY, "PortNotBound", message));
+        return Some(Derived::fails(HEALTHY, "PortNotBound", message).explained(explain_binds()));
     }
     if let Some(condition) = not_local(verdicts.iter().map(|(_, verdict)| verdict)) {
-        return Some(condition);
+        return Some(condition.explained(explain_binds()));
     }
     if let Some(condition) = unassigned(state, owner) {
         return Some(condition);
@@ -83,8 +96,8 @@ pub(crate) fn of_route(
             enumerate(&violations, "; "),
         ));
     }
-    if let Some(message) = without_endpoints(state, route) {
-        return Some(Derived::fails(HEALTHY, Cause::NoEndpoints.reason(), message));
+    if let Some(explanation) = without_endpoints(state, route) {
+        return Some(Derived::fails_with(HEALTHY, Cause::NoEndpoints.reason(), explanation));
     }
     let own = Name::of(route.metadata).to_string();
     let ports: BTreeSet<String> = listeners
@@ -100,7 +113,7 @@ pub(crate) fn of_route(
     };
     let condition = from_findings(state, owner, concerns, wording::ROUTE_HEALTHY.at(state));
     if condition.is_true() && state.level() >= level::REPORTS && are_all_down(state, route) {
-        return Some(Derived::fails(HEALTHY, ENDPOINTS_DOWN, ENDPOINTS_DOWN_MESSAGE));
+        return Some(Derived::fails_with(HEALTHY, ENDPOINTS_DOWN, endpoints_down()));
     }
     Some(condition)
 }
@@ -160,6 +173,10 @@ pub fn refusal_of(status: &ListenerStatus) -> Option<&str> {
         .map(|found| found.message.as_str())
 }
 
+pub(crate) fn refusal_of_listener<'a>(owner: &Owner<'a>, listener: &str) -> Option<&'a str> {
+    refusal_of(owner.status_of(listener)?)
+}
+
 /// The condition for listeners that refuse all traffic, given as name and reason.
 fn not_valid<'a>(state: &dyn StateView, refusing: impl Iterator<Item = (&'a str, &'a str)>) -> Option<Derived> {
     let messages: Vec<String> = refusing
@@ -205,10 +222,10 @@ fn of_unsupported_kind(state: &dyn StateView, route: &AnyRoute<'_>) -> Option<St
 }
 
 /// Whether the live nodes can receive traffic for a listener.
-fn verdict(state: &dyn StateView, owner: &Owner<'_>, listener: &str) -> Verdict {
+pub(crate) fn binds(state: &dyn StateView, owner: &Owner<'_>, listener: &str) -> Binds {
     let claims = state.index().claims_of(&owner.key);
     let sockets = claims.iter().filter(|(_, claim)| claim.listener == listener);
-    Binds::of(state, &sockets.map(|(socket, _)| *socket).collect()).verdict()
+    Binds::of(state, &sockets.map(|(socket, _)| *socket).collect())
 }
 
 /// The condition for listeners with an address that no live node has.
@@ -219,8 +236,8 @@ fn not_local<'a>(mut verdicts: impl Iterator<Item = &'a Verdict>) -> Option<Deri
     })
 }
 
-/// An error message if no weighted backendRef has a ready endpoint.
-pub(crate) fn without_endpoints(state: &dyn StateView, route: &AnyRoute<'_>) -> Option<String> {
+/// Says so if no weighted backendRef has a ready endpoint.
+pub(crate) fn without_endpoints(state: &dyn StateView, route: &AnyRoute<'_>) -> Option<Explanation> {
     let refs = undrained(state, route);
     if refs.iter().any(|(_, ready)| !ready.is_empty()) {
         return None;
@@ -230,7 +247,7 @@ pub(crate) fn without_endpoints(state: &dyn StateView, route: &AnyRoute<'_>) -> 
         [] => wording::NO_BACKEND.at(state).to_owned(),
         origins => format!("no endpoint is ready: {}", enumerate(origins, "; ")),
     };
-    Some(format!("{source}; {}", wording::advice(state, Cause::NoEndpoints)))
+    Some(Explanation::new(source, wording::advice(state, Cause::NoEndpoints)))
 }
 
 /// The condition from the live nodes' findings for `owner`, filtered by `concerns`.
@@ -244,7 +261,7 @@ fn from_findings(
         listener: ListenerName::of(&owner.key, ""),
         route: String::new(),
     };
-    let mut found: BTreeMap<Cause, Vec<String>> = BTreeMap::new();
+    let mut found: BTreeMap<Cause, Vec<Sighting<'_>>> = BTreeMap::new();
     for (_, node) in state.nodes().filter(|(_, node)| node.live) {
         let of_owner = node.findings.range(first.clone()..).take_while(|(subject, _)| {
             (&subject.listener.namespace, &subject.listener.gateway)
@@ -252,8 +269,11 @@ fn from_findings(
         });
         for (subject, findings) in of_owner.filter(|(subject, _)| concerns(subject)) {
             for finding in findings.iter().filter(|finding| finding.cause.is_failure()) {
-                let text = describe_finding(state, &node.facts.name, subject, finding);
-                found.entry(finding.cause).or_default().push(text);
+                found.entry(finding.cause).or_default().push(Sighting {
+                    node: &node.facts.name,
+                    subject,
+                    finding,
+                });
             }
         }
     }
@@ -268,17 +288,10 @@ fn from_findings(
     let Some(worst) = root.or(found.keys().next().copied()) else {
         return Derived::holds(HEALTHY, "Healthy", nothing);
     };
-    let messages: Vec<String> = found
-        .into_iter()
-        .map(|(cause, sightings)| format!("{}: {}", enumerate(&sightings, "; "), wording::advice(state, cause)))
-        .collect();
-    Derived::fails(HEALTHY, worst.reason(), enumerate(&messages, ". "))
-}
-
-fn describe_finding(state: &dyn StateView, node: &str, subject: &Subject, finding: &Finding) -> String {
-    format!(
-        "node {node:?}, listener {:?}: {}",
-        subject.listener.listener,
-        wording::explain(state, finding)
-    )
+    let messages = found.iter().map(|(cause, sightings)| {
+        let texts = Vec::from_iter(sightings.iter().map(|sighting| sighting.describe(state)));
+        format!("{}: {}", enumerate(&texts, "; "), wording::advice(state, *cause))
+    });
+    let message = enumerate(&Vec::from_iter(messages), ". ");
+    Derived::fails(HEALTHY, worst.reason(), message).explained(sightings::explain(state, &found))
 }

@@ -51,6 +51,8 @@ pub struct DrainEffect {
     pub closes: bool,
     /// Whether clients with affinity for the endpoint still open sessions there.
     pub keeps_clients: bool,
+    /// The only namespace whose routes it affects, if there is one.
+    pub namespace: Option<String>,
 }
 
 /// Where one route is attached.

@@ -1,5 +1,6 @@
 //! Route status: one entry for each parentRef to a managed Gateway or ListenerSet.
 
+use guideway_plan::Explanation;
 use guideway_resources::kind::Kind;
 use guideway_resources::level;
 use guideway_resources::name::Name;
@@ -10,8 +11,8 @@ use guideway_resources::resource::{
 use crate::attach::{Attachment, attach};
 use crate::backend_ref::resolve;
 use crate::condition::{
-    ACCEPTED, Derived, HEALTHY, PARTIALLY_INVALID, RESOLVED_REFS, SUPERSEDED, SURVIVES_NODE_LOSS, Stamp, enumerate,
-    merge,
+    ACCEPTED, Derived, HEALTHY, PARTIALLY_INVALID, PROXIED_CONNECTIONS, RESOLVED_REFS, SUPERSEDED, SURVIVES_NODE_LOSS,
+    Stamp, enumerate, merge,
 };
 use crate::host::HostKey;
 use crate::index::parent_key;
@@ -21,14 +22,15 @@ use crate::{healthy, survival, wording};
 
 /// Maximum entries in `parents`; excess entries of other controllers are dropped.
 const PARENTS: usize = 32;
-/// The condition types that this controller owns; the last only from cluster level 8 on.
-const OWNED_TYPES: [&str; 6] = [
+/// The condition types that this controller owns; the last two only from the cluster levels that introduced them.
+const OWNED_TYPES: [&str; 7] = [
     ACCEPTED,
     RESOLVED_REFS,
     PARTIALLY_INVALID,
     SUPERSEDED,
     HEALTHY,
     SURVIVES_NODE_LOSS,
+    PROXIED_CONNECTIONS,
 ];
 
 /// A route's status: this controller's entries in parentRef order, then those of other controllers. Unmanaged parents
@@ -80,7 +82,9 @@ fn entry(
     conditions.extend(partially_invalid(route));
     conditions.extend(healthy);
     conditions.extend(survival);
-    let owned = OWNED_TYPES.len() - usize::from(state.level() < level::AUTO_FORWARDING);
+    let owned = OWNED_TYPES.len()
+        - usize::from(state.level() < level::AUTO_FORWARDING)
+        - usize::from(state.level() < level::PENDING_DETAILS);
     let previous = route
         .status
         .parents
@@ -99,7 +103,7 @@ fn entry(
 }
 
 /// Whether every backendRef resolves. A Service without endpoints does, although its traffic is refused.
-fn resolved_refs(state: &dyn StateView, route: &AnyRoute<'_>) -> Derived {
+pub(crate) fn resolved_refs(state: &dyn StateView, route: &AnyRoute<'_>) -> Derived {
     let key = Name::of(route.metadata).key(route.kind);
     let refs = route.spec.backend_refs().iter();
     let mut errors: Vec<_> = refs.filter_map(|backend| resolve(state, &key, backend).err()).collect();
@@ -109,7 +113,9 @@ fn resolved_refs(state: &dyn StateView, route: &AnyRoute<'_>) -> Derived {
     };
     let messages: Vec<&str> = errors.iter().map(|error| error.message.as_str()).collect();
     let message = format!("{}; {}", enumerate(&messages, "; "), wording::SHARE_REFUSED.at(state));
-    Derived::fails(RESOLVED_REFS, worst.as_str(), message)
+    let causes = Vec::from_iter(errors.iter().map(|error| &error.explanation.cause));
+    let explanation = Explanation::new(enumerate(&causes, "; "), &errors[0].explanation.remedy);
+    Derived::fails(RESOLVED_REFS, worst.as_str(), message).explained(explanation)
 }
 
 /// The condition that lists the listeners and hostnames where an older route gets the traffic.

@@ -9,18 +9,35 @@ use guideway_resources::settings::ForwardingMode;
 
 use crate::attach::Attachment;
 use crate::backend_traffic;
-use crate::condition::{Derived, SURVIVES_NODE_LOSS};
+use crate::condition::{Derived, PROXIED_CONNECTIONS, SURVIVES_NODE_LOSS};
 use crate::host::HostKey;
 use crate::listener::terminates;
 use crate::owner::Owner;
 use crate::view::StateView;
 
-/// The condition of a route for one parent.
+/// The condition of a route for one parent, and `ProxiedConnections` if that applies.
 pub(crate) fn of_route(
     state: &dyn StateView,
     route: &AnyRoute<'_>,
     owner: &Owner<'_>,
     attachment: &Attachment<'_>,
+) -> Vec<Derived> {
+    let mut proxied = 0;
+    let mut conditions = Vec::from_iter(survival(state, route, owner, attachment, &mut proxied));
+    if state.level() >= level::PENDING_DETAILS && conditions.iter().any(Derived::is_true) {
+        let message = describe_proxied(proxied);
+        conditions.extend(message.map(|message| Derived::holds(PROXIED_CONNECTIONS, "Open", message)));
+    }
+    conditions
+}
+
+/// Adds the connections that are left in the proxies to `proxied`.
+fn survival(
+    state: &dyn StateView,
+    route: &AnyRoute<'_>,
+    owner: &Owner<'_>,
+    attachment: &Attachment<'_>,
+    proxied: &mut u64,
 ) -> Option<Derived> {
     let (Attachment::Attached(listeners), level::AUTO_FORWARDING..) = (attachment, state.level()) else {
         return None;
@@ -32,7 +49,7 @@ pub(crate) fn of_route(
         let message = "a listener that terminates TLS needs the proxy";
         return Some(Derived::fails(SURVIVES_NODE_LOSS, "Proxy", message));
     }
-    let (mut pending, mut exception, mut proxied) = (None, None, 0_u64);
+    let (mut pending, mut exception) = (None, None);
     let mut blocked = None;
     for (listener, _) in listeners {
         let subjects = [Name::of(route.metadata).to_string(), String::new()].map(|route| Subject {
@@ -48,7 +65,7 @@ pub(crate) fn of_route(
                     pending.get_or_insert(finding);
                 }
                 if finding.cause == Cause::ProxiedConnections {
-                    proxied = proxied.saturating_add(finding.seen);
+                    *proxied = proxied.saturating_add(finding.seen);
                 }
                 let reason = match finding.cause {
                     Cause::ProxyFallback => "Proxy",
@@ -89,7 +106,7 @@ pub(crate) fn of_route(
     Some(forwarded(
         mode,
         how_sessions_are_forwarded(state, route, listeners),
-        proxied,
+        *proxied,
     ))
 }
 
@@ -100,13 +117,21 @@ fn forwarded(mode: ForwardingMode, message: &str, proxied: u64) -> Derived {
     } else {
         "NAT"
     };
-    // Clients show the text after a semicolon as an exception.
-    let message = match proxied {
-        0 => message.to_owned(),
-        1 => format!("{message}; 1 open connection is proxied, and would not survive"),
-        _ => format!("{message}; {proxied} open connections are proxied, and would not survive"),
+    let message = match describe_proxied(proxied) {
+        Some(exception) => format!("{message}; {exception}"),
+        None => message.to_owned(),
     };
     Derived::holds(SURVIVES_NODE_LOSS, reason, message)
+}
+
+fn describe_proxied(connections: u64) -> Option<String> {
+    match connections {
+        0 => None,
+        1 => Some("1 open connection is proxied, and would not survive".to_owned()),
+        _ => Some(format!(
+            "{connections} open connections are proxied, and would not survive"
+        )),
+    }
 }
 
 fn how_sessions_are_forwarded(

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use guideway_plan::Explanation;
 use guideway_resources::certificate::{Content, Unusable};
 use guideway_resources::mirror::source_of;
 use guideway_resources::object::Object;
@@ -14,19 +15,19 @@ use crate::owner::Owner;
 use crate::view::StateView;
 
 /// Why the current version of an input is ignored, with the remedy; `None` if it is in force.
-pub fn ignored_update(state: &dyn StateView, (key, content): &Input) -> Option<String> {
+pub fn ignored_update(state: &dyn StateView, (key, content): &Input) -> Option<Explanation> {
     state.last_good(key, *content)?;
     let current = state.get(key)?;
     Some(message(current, *content, &content.check(current).err()?))
 }
 
 /// Says that this content of `update` is ignored. It does not name the object.
-pub fn message(update: &Object, content: Content, problem: &Unusable) -> String {
+pub fn message(update: &Object, content: Content, problem: &Unusable) -> Explanation {
     let kind = update.kind().info().name;
     let place = source_of(update.meta()).map_or("", |_| " in Kubernetes");
-    format!(
-        "the new {content} is unusable, so the last good version stays in force: {problem}; correct the {kind}{place}, or \
-         delete it to withdraw that version"
+    Explanation::new(
+        format!("the new {content} is unusable, so the last good version stays in force: {problem}"),
+        format!("correct the {kind}{place}, or delete it to withdraw that version"),
     )
 }
 

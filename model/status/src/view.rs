@@ -73,6 +73,9 @@ pub trait StateView {
     /// Whether any Service or Backend has this endpoint.
     fn is_endpoint(&self, address: SocketAddr) -> bool;
 
+    /// Whether a namespace, or any, has a server with this name, host name or IP address.
+    fn is_server(&self, namespace: Option<&str>, name: &str) -> bool;
+
     /// A Backend's endpoints and weights, with DNS names resolved.
     fn endpoints_of_backend(&self, backend: &Backend) -> Vec<(SocketAddr, u32)>;
 
@@ -211,20 +214,26 @@ pub trait StateView {
         }
     }
 
-    /// The index entry of an endpoint's Drain.
-    fn drain_effect(&self, endpoint: SocketAddr) -> Option<&DrainEffect> {
-        self.index().drained.first(&endpoint)
+    /// The effects of the Drains that cover an endpoint for the routes of a namespace, the oldest first.
+    fn drain_effects<'a>(&'a self, namespace: &'a str, endpoint: SocketAddr) -> Iter<'a, &'a DrainEffect> {
+        let all = self.index().drained.iter_of(&endpoint);
+        Box::new(all.filter(move |effect| effect.namespace.as_deref().is_none_or(|own| own == namespace)))
+    }
+
+    /// The first of [`StateView::drain_effects`].
+    fn drain_effect<'a>(&'a self, namespace: &'a str, endpoint: SocketAddr) -> Option<&'a DrainEffect> {
+        self.index().drained.first(&endpoint)?;
+        self.drain_effects(namespace, endpoint).next()
     }
 
     /// Whether a Drain of this endpoint is closing sessions or has completed.
-    fn is_closing(&self, endpoint: SocketAddr) -> bool {
-        let mut drain_effects = self.index().drained.of(&endpoint);
-        drain_effects.any(|drain_effect| drain_effect.closes)
+    fn is_closing(&self, namespace: &str, endpoint: SocketAddr) -> bool {
+        self.drain_effects(namespace, endpoint).any(|effect| effect.closes)
     }
 
     /// Whether an endpoint has Drains, and all of them let it keep its clients.
-    fn keeps_affinity(&self, endpoint: SocketAddr) -> bool {
-        let mut drain_effects = self.index().drained.of(&endpoint).peekable();
-        drain_effects.peek().is_some() && drain_effects.all(|drain_effect| drain_effect.keeps_clients)
+    fn keeps_affinity(&self, namespace: &str, endpoint: SocketAddr) -> bool {
+        let mut effects = self.drain_effects(namespace, endpoint).peekable();
+        effects.peek().is_some() && effects.all(|effect| effect.keeps_clients)
     }
 }

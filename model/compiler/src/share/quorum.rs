@@ -64,7 +64,7 @@ pub(super) fn votes(
     let settings = backend_traffic::settings(state, route, &referent);
     let health = checks(state, route, &referent, &settings)?.0?;
     let (found, _) = endpoints(state, route, &referent);
-    let ready = found.drained(state, route.kind == Kind::UdpRoute).ready;
+    let ready = found.drained(state, &Name::of(route.metadata).key(route.kind)).ready;
     let targets = ready.iter().map(|(address, _)| health.check_target(*address));
     let up = targets.filter(|watched| watched.check.probe != Probe::Sessions && !state.is_down(watched));
     Some(up.count())

@@ -30,6 +30,8 @@ pub enum Fault {
     NoSource,
     /// It has started without the flows of a live peer.
     NoFlows,
+    /// Its BGP sessions are down, so it may have no route for the replies to its NAT source addresses.
+    NoBgpSession,
 }
 
 /// The faults of the links and the BPF program that one address depends on.
@@ -55,6 +57,7 @@ impl Fault {
             Fault::Unreachable(_) | Fault::SourceBlocked(_) => "no endpoint of a route answers it",
             Fault::NoSource => "other nodes hold its NAT source addresses",
             Fault::NoFlows => "it lacks the flows of another node",
+            Fault::NoBgpSession => "it has no BGP session",
         }
     }
 
@@ -86,9 +89,13 @@ impl fmt::Display for Fault {
             Fault::Unreachable(route) => write!(f, "no endpoint of route {route} answers its probes any more"),
             Fault::Isolated(address) => write!(f, "NAT needs the interface of {address}, where it hears no other node"),
             Fault::SourceBlocked(route) => write!(f, "no endpoint of route {route} answers its NAT source address"),
-            Fault::NoLeader | Fault::NoLease | Fault::Stalled | Fault::Bypassed | Fault::NoSource | Fault::NoFlows => {
-                f.write_str(self.summary())
-            }
+            Fault::NoLeader
+            | Fault::NoLease
+            | Fault::Stalled
+            | Fault::Bypassed
+            | Fault::NoSource
+            | Fault::NoFlows
+            | Fault::NoBgpSession => f.write_str(self.summary()),
         }
     }
 }

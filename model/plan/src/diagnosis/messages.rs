@@ -55,6 +55,27 @@ pub fn explain(finding: &Finding) -> String {
     )
 }
 
+/// Describes the findings of one cause on several nodes or listeners in one sentence, which begins with `endpoints`.
+pub fn summarize(findings: &[&Finding], endpoints: &str) -> String {
+    let Some(&first) = findings.first() else {
+        return String::new();
+    };
+    if !Cause::ALL.contains(&first.cause) {
+        return explain(first);
+    }
+    let sum = Finding {
+        seen: findings.iter().map(|finding| finding.seen).sum(),
+        of: findings.iter().map(|finding| finding.of).sum(),
+        seconds: findings.iter().map(|finding| finding.seconds).max().unwrap_or(0),
+        endpoint: None,
+        ..first.clone()
+    };
+    match endpoints {
+        "" => explain(&sum),
+        _ => format!("{endpoints}: {}", explain(&sum)),
+    }
+}
+
 fn describe_cause(cause: Cause) -> &'static str {
     match cause {
         Cause::NoEndpoints => "were refused because no endpoint was available",

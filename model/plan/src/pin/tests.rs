@@ -68,7 +68,7 @@ fn oldest_conflicting_hold_wins() {
 #[test]
 fn flow_counts_once_for_its_latest_node() {
     let (drained, other) = (at("10.0.0.1:53"), at("10.0.0.2:53"));
-    let counts = |pins: &Pins| Vec::from_iter(pins.flows_to(&[drained].into()));
+    let counts = |pins: &Pins| Vec::from_iter(pins.flows_to(&[drained].into(), |_| true));
     let sticky = PinKey {
         pool: PoolNumber(1),
         flow: FlowKey::client_ip(Protocol::Tcp, 1, at(ONE).ip(), 32),

@@ -1,5 +1,6 @@
 //! Selects addresses, in the filters of active and closed sessions.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use guideway_resources::network::Network;
@@ -14,6 +15,16 @@ pub enum AddressMatch {
     Network(Network),
     /// A port of any address.
     Port(u16),
+}
+
+/// The endpoints of the servers with one name, by namespace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerMatch(pub BTreeMap<String, BTreeSet<SocketAddr>>);
+
+impl ServerMatch {
+    pub(crate) fn matches(&self, namespace: &str, address: SocketAddr) -> bool {
+        self.0.get(namespace).is_some_and(|own| own.contains(&address))
+    }
 }
 
 impl AddressMatch {

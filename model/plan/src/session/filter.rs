@@ -8,7 +8,7 @@ use std::time::Duration;
 use guideway_resources::settings::ForwardingMode;
 use serde::{Deserialize, Serialize};
 
-use super::address_match::AddressMatch;
+use super::address_match::{AddressMatch, ServerMatch};
 use super::{SessionQueryError, SessionRow, SessionState};
 use crate::node::{NodeId, Protocol};
 use crate::plan::Why;
@@ -42,6 +42,7 @@ enum Field {
     /// Namespace of the session.
     Namespace(String),
     Endpoint(AddressMatch),
+    Server(ServerMatch),
     Client(AddressMatch),
     Protocol(Protocol),
     State(SessionState),
@@ -85,8 +86,16 @@ impl SessionFilter {
     /// # Errors
     /// The first invalid term, with its field, value and rule.
     pub fn parse(selector: &str) -> Result<SessionFilter, SessionQueryError> {
+        SessionFilter::parse_with(selector, &|_| None)
+    }
+
+    /// Like [`SessionFilter::parse`], and `endpoint` may be a name that `servers` knows.
+    ///
+    /// # Errors
+    /// The first invalid term.
+    pub fn parse_with(selector: &str, servers: parse::Servers<'_>) -> Result<SessionFilter, SessionQueryError> {
         Ok(SessionFilter {
-            tests: parse::tests(selector)?,
+            tests: parse::tests(selector, servers)?,
         })
     }
 
@@ -166,6 +175,7 @@ impl SessionFilter {
             | Field::Route(_)
             | Field::Namespace(_)
             | Field::Endpoint(_)
+            | Field::Server(_)
             | Field::Client(_)
             | Field::Protocol(_)
             | Field::Sni(_)
@@ -195,6 +205,9 @@ impl Field {
             }
             Field::Namespace(namespace) => row.namespace() == namespace,
             Field::Endpoint(wanted) => row.endpoint.is_some_and(|endpoint| wanted.matches(endpoint)),
+            Field::Server(wanted) => row
+                .endpoint
+                .is_some_and(|endpoint| wanted.matches(row.namespace(), endpoint)),
             Field::Client(wanted) => wanted.matches(row.client),
             Field::Port(port) => row.port == *port,
             Field::Source(wanted) if row.forwarding() == ForwardingMode::DirectReturn => wanted.matches(row.client),

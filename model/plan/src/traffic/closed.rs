@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::node::{Incarnation, NodeId, Protocol};
 use crate::plan::ListenerName;
 pub use crate::session::address_match::AddressMatch;
-use crate::session::{LocalSessionId, Performance, SessionId, is_default};
+use crate::session::{LocalSessionId, Performance, ServerMatch, SessionId, is_default};
 
 /// A class of close reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,6 +101,10 @@ pub struct ClosedQuery {
     pub before: Option<ClosedId>,
     /// Maximum number of sessions.
     pub limit: usize,
+    /// Only the oldest record of each listener and route that has lost older ones. The newest of these tells from when the
+    /// records are complete.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub at_eviction: bool,
 }
 
 /// A field of a closed session, with the value that it is compared to.
@@ -124,6 +128,8 @@ pub enum ClosedField {
     Client(AddressMatch),
     /// The last endpoint.
     Endpoint(AddressMatch),
+    /// The server of the last endpoint.
+    Server(ServerMatch),
     /// Any of [`ClosedSession::failed_endpoints`].
     FailedEndpoint(AddressMatch),
     /// [`ClosedSession::connect_failed`]
@@ -140,6 +146,8 @@ pub enum ClosedField {
     Port(u16),
     /// The address that the endpoint saw as its client.
     Source(AddressMatch),
+    /// The client or the source.
+    Address(AddressMatch),
 }
 
 /// `name`, or `namespace/name`.
@@ -197,6 +205,9 @@ impl ClosedSession {
             }
             ClosedField::Client(wanted) => wanted.matches(self.client),
             ClosedField::Endpoint(wanted) => self.endpoint.is_some_and(|endpoint| wanted.matches(endpoint)),
+            ClosedField::Server(wanted) => self
+                .endpoint
+                .is_some_and(|endpoint| wanted.matches(self.namespace(), endpoint)),
             ClosedField::FailedEndpoint(wanted) => self.failed_endpoints.iter().any(|one| wanted.matches(*one)),
             ClosedField::ConnectFailed(wanted) => self.connect_failed == *wanted,
             ClosedField::Reason(reason) => self.reason == *reason,
@@ -207,6 +218,9 @@ impl ClosedSession {
                     && self.incarnation.is_none_or(|own| own == id.incarnation)
             }
             ClosedField::Port(port) => self.port == *port,
+            ClosedField::Address(wanted) => {
+                wanted.matches(self.client) || self.source.is_some_and(|source| wanted.matches(source))
+            }
             ClosedField::Source(wanted) => {
                 let is_direct = self.bytes_from_endpoint.is_none();
                 (self.source.or(is_direct.then_some(self.client))).is_some_and(|source| wanted.matches(source))

@@ -24,8 +24,18 @@ const VERSION: u8 = 0xa0;
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
 
-/// `notAfter` of a certificate (RFC 5280, section 4.1).
+/// When the leaf certificate of a plaintext Secret becomes valid.
+pub fn not_before(secret: &Secret) -> Option<Timestamp> {
+    let chain = super::read_chain(secret.data.get(Secret::TLS_CERTIFICATE)).ok()?;
+    validity(chain.first()?, 0)
+}
+
 fn not_after(certificate: &[u8]) -> Option<Timestamp> {
+    validity(certificate, 1)
+}
+
+/// The first or the second time in the `validity` of a certificate (RFC 5280, section 4.1).
+fn validity(certificate: &[u8], position: usize) -> Option<Timestamp> {
     let mut tbs = Reader::new(certificate).sequence()?.sequence()?;
     let first = tbs.element()?;
     if first.tag == VERSION {
@@ -33,8 +43,7 @@ fn not_after(certificate: &[u8]) -> Option<Timestamp> {
     }
     let (_algorithm, _issuer) = (tbs.sequence()?, tbs.sequence()?);
     let mut validity = tbs.sequence()?;
-    validity.element()?;
-    let end = validity.element()?;
+    let end = std::iter::from_fn(|| validity.element()).nth(position)?;
     let text = std::str::from_utf8(end.contents).ok()?;
     let text = match end.tag {
         // Two digits of the year stand for 1950 to 2049.

@@ -53,6 +53,7 @@ impl TrafficPolicy for ClientTrafficPolicy {
         setting!(AUTHORIZATION, authorization),
         setting!("client", client),
         setting!("refusalAction", refusal_action),
+        setting!("redirectToHTTPS", redirect_to_https),
         setting!(CONNECTIONS, connection.connection_limit.value),
         setting!(CONNECTIONS_PER_CLIENT, connection.connection_limit.per_client),
         setting!(CONNECTIONS_PER_ROUTE, connection.connection_limit.per_route),

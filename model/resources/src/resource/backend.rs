@@ -102,6 +102,10 @@ pub struct BackendEndpoint {
     #[serde(default = "weight_one")]
     #[schemars(range(max = 1_000_000))]
     pub weight: u32,
+    /// Name of its server. The endpoints of a namespace with one name are drained together. It does not affect the choice of an endpoint.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63), regex(pattern = format::SERVER_NAME))]
+    pub server: Option<String>,
     /// Zone of the endpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 63))]

@@ -67,6 +67,9 @@ pub struct ClientTrafficPolicySpec {
     /// How a client is refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refusal_action: Option<RefusalAction>,
+    /// Makes a TCP listener without a route answer each HTTP request with 308 and the same host, path and query over HTTPS.
+    #[serde(rename = "redirectToHTTPS", skip_serializing_if = "Option::is_none")]
+    pub redirect_to_https: Option<bool>,
     /// Connection and rate limits.
     #[serde(default, skip_serializing_if = "is_default")]
     pub connection: ClientConnection,
@@ -155,6 +158,7 @@ impl ClientTrafficPolicySpec {
                 .map(|name| name.trim().trim_end_matches('.').to_owned()),
             // Whether it is in force depends on the other listeners.
             port_range: None,
+            redirects_to_https: self.redirect_to_https == Some(true),
             is_ipv4_only: false,
             guard: self.guard(sources),
             accept_limits: self.connection.accept_limits.clone(),
@@ -194,6 +198,12 @@ impl Rules for ClientTrafficPolicy {
         let spec = &self.spec;
         check_targets(&spec.target_refs, errors);
         check_kinds(&spec.target_refs, &[Kind::Gateway, Kind::ListenerSet], errors);
+        if spec.redirect_to_https == Some(true) && spec.proxy_protocol.is_some() {
+            errors.forbidden(
+                "spec.redirectToHTTPS",
+                "does not work with spec.proxyProtocol; let the load balancer in front redirect, or send no header to this port",
+            );
+        }
         for (bounds, path, span) in [
             (
                 DurationBounds::WAIT,

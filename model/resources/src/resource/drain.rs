@@ -1,4 +1,4 @@
-//! guideway.dev/v1alpha1 Drain: gracefully drains an endpoint, a Backend or a node.
+//! guideway.dev/v1alpha1 Drain: gracefully drains an endpoint, a Backend, a server or a node.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -69,6 +69,9 @@ pub struct DrainTarget {
     /// until the Drain is deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backend: Option<DrainBackend>,
+    /// Every endpoint of a server, including those that are added later.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub server: Option<DrainServer>,
     /// A node of the cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<DrainNode>,
@@ -95,6 +98,19 @@ pub struct DrainBackend {
     pub namespace: String,
     /// Name of the Backend.
     #[schemars(length(min = 1, max = 253), regex(pattern = format::DNS_SUBDOMAIN))]
+    pub name: String,
+}
+
+/// A server to drain.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DrainServer {
+    /// The namespace of the server, and the only one whose routes are affected. Default: all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63), regex(pattern = format::DNS_LABEL))]
+    pub namespace: Option<String>,
+    /// The name of the server, or one of its host names or IP addresses.
+    #[schemars(length(min = 1, max = 253))]
     pub name: String,
 }
 
@@ -233,6 +249,13 @@ pub enum Drained<'a> {
         /// Its name.
         name: &'a str,
     },
+    /// A server.
+    Server {
+        /// Its namespace; `None` for all.
+        namespace: Option<&'a str>,
+        /// Its name, host name or IP address.
+        name: &'a str,
+    },
     /// The node of this name.
     Node(&'a str),
 }
@@ -273,7 +296,16 @@ impl DrainTarget {
         if let Some(DrainBackend { namespace, name }) = &self.backend {
             return Some(Drained::Backend { namespace, name });
         }
+        if let Some(DrainServer { namespace, name }) = &self.server {
+            let namespace = namespace.as_deref();
+            return Some(Drained::Server { namespace, name });
+        }
         self.node.as_ref().map(|node| Drained::Node(&node.name))
+    }
+
+    /// The only namespace whose routes are affected, if there is one.
+    pub fn namespace(&self) -> Option<&str> {
+        self.server.as_ref()?.namespace.as_deref()
     }
 }
 
@@ -298,6 +330,11 @@ impl fmt::Display for Drained<'_> {
         match self {
             Drained::Endpoint(address) => write!(f, "endpoint {address}"),
             Drained::Backend { namespace, name } => write!(f, "Backend {namespace}/{name}"),
+            Drained::Server {
+                namespace: Some(namespace),
+                name,
+            } => write!(f, "server {name:?} of namespace {namespace}"),
+            Drained::Server { namespace: None, name } => write!(f, "server {name:?}"),
             Drained::Node(name) => write!(f, "node {name:?}"),
         }
     }
@@ -318,17 +355,18 @@ impl Rules for Drain {
         let named = [
             target.endpoint.is_some(),
             target.backend.is_some(),
+            target.server.is_some(),
             target.node.is_some(),
         ];
         match named.into_iter().filter(|named| *named).count() {
             1 => {}
             0 => errors.required(
                 "spec.target",
-                "endpoint, backend or node must be set: exactly one of them names what to drain",
+                "endpoint, backend, server or node must be set: exactly one of them names what to drain",
             ),
             _ => errors.forbidden(
                 "spec.target",
-                "must have exactly one of endpoint, backend and node; create a Drain for each",
+                "must have exactly one of endpoint, backend, server and node; create a Drain for each",
             ),
         }
         if let Some(endpoint) = &target.endpoint {

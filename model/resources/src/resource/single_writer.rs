@@ -142,9 +142,7 @@ impl WriterStatus {
             (WriterPhase::Open, _) => None,
             (_, Some(_)) => Some("a switchover is in progress"),
             (WriterPhase::Fencing, None) => Some("the nodes are giving up their leases for the previous writer"),
-            (WriterPhase::Vacant, None) if self.eligible.is_empty() => {
-                Some("no endpoint is eligible; `guideway get endpointhealths` has the results of their checks")
-            }
+            (WriterPhase::Vacant, None) if self.eligible.is_empty() => Some("no endpoint is eligible"),
             (WriterPhase::Vacant, None) => Some("the first endpoint has not passed its check yet"),
         }
     }

@@ -66,12 +66,12 @@ fn invalid_drains_are_rejected() {
         (
             "target: {}".to_owned(),
             "spec.target",
-            "endpoint, backend or node must be set",
+            "endpoint, backend, server or node must be set",
         ),
         (
             "target: {node: {name: a}, backend: {namespace: a, name: b}}".to_owned(),
             "spec.target",
-            "must have exactly one of endpoint, backend and node",
+            "must have exactly one of endpoint, backend, server and node",
         ),
         (
             "target: {endpoint: {ip: 10.0.0.1}}".to_owned(),

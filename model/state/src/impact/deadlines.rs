@@ -13,7 +13,8 @@ use crate::state::State;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Deadlines {
     nodes: BTreeSet<NodeId>,
-    endpoints: BTreeSet<SocketAddr>,
+    /// Each with the only namespace whose sessions are closed, if there is one.
+    endpoints: BTreeSet<(SocketAddr, Option<String>)>,
 }
 
 impl Deadlines {
@@ -22,7 +23,7 @@ impl Deadlines {
         let (before, after) = (Deadlines::of(before), Deadlines::of(after));
         Deadlines {
             nodes: after.nodes.difference(&before.nodes).copied().collect(),
-            endpoints: after.endpoints.difference(&before.endpoints).copied().collect(),
+            endpoints: after.endpoints.difference(&before.endpoints).cloned().collect(),
         }
     }
 
@@ -34,10 +35,10 @@ impl Deadlines {
         for drain in closing {
             match drain.spec.target.drained() {
                 Some(Drained::Node(name)) => deadlines.nodes.extend(state.node_named(name)),
-                Some(Drained::Endpoint(_) | Drained::Backend { .. }) | None => {
-                    deadlines
-                        .endpoints
-                        .extend(state.endpoints_of_drain(&drain.metadata.name));
+                Some(Drained::Endpoint(_) | Drained::Backend { .. } | Drained::Server { .. }) | None => {
+                    let namespace = drain.spec.target.namespace().map(str::to_owned);
+                    let endpoints = state.endpoints_of_drain(&drain.metadata.name).into_iter();
+                    (deadlines.endpoints).extend(endpoints.map(|address| (address, namespace.clone())));
                 }
             }
         }
@@ -52,6 +53,11 @@ impl Deadlines {
     /// Whether a session of `node` is closed. A node drain closes only proxied connections.
     pub(super) fn close(&self, node: NodeId, row: &SessionRow) -> bool {
         (row.ends_with_node() && self.nodes.contains(&node))
-            || row.endpoint.is_some_and(|endpoint| self.endpoints.contains(&endpoint))
+            || row.endpoint.is_some_and(|endpoint| {
+                let scopes = [None, Some(row.route_namespace().to_owned())];
+                scopes
+                    .into_iter()
+                    .any(|scope| self.endpoints.contains(&(endpoint, scope)))
+            })
     }
 }

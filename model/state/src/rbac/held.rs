@@ -195,3 +195,16 @@ impl Grant<'_> {
         }
     }
 }
+
+/// The namespaces in which a RoleBinding names the user.
+pub fn bound_namespaces<'a>(state: &'a State, user: &User) -> std::collections::BTreeSet<&'a str> {
+    let bindings = state
+        .list(Kind::RoleBinding, None, None)
+        .filter_map(|object| match object {
+            Object::RoleBinding(binding) => Some((binding.metadata.namespace.as_str(), &binding.subjects)),
+            _ => None,
+        });
+    let own =
+        bindings.filter(|(namespace, subjects)| subjects.iter().any(|subject| is_named(subject, user, namespace)));
+    own.map(|(namespace, _)| namespace).collect()
+}

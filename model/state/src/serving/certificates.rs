@@ -1,5 +1,6 @@
 //! Certificates that a node serves, but that a verifying client rejects.
 
+use guideway_plan::Explanation;
 use guideway_resources::certificate::certificate_info;
 use guideway_resources::kind::Kind;
 use guideway_resources::meta::Timestamp;
@@ -31,8 +32,10 @@ pub(super) fn problem(state: &State, route: &ObjectKey, now: Timestamp) -> Optio
         let matching =
             Vec::from_iter(all.filter(|facts| facts.dns_names.is_empty() || facts.dns_names.iter().any(overlaps)));
         if matching.is_empty() {
-            let message =
-                format!("no certificate of listener {name:?} is for {host}; correct the Secret or the hostname");
+            let message = Explanation::new(
+                format!("no certificate of listener {name:?} is for {host}"),
+                "correct the Secret or the hostname",
+            );
             return Some(Problem::degraded("CertificateMismatch", message));
         }
         let has_expired = matching
@@ -41,7 +44,7 @@ pub(super) fn problem(state: &State, route: &ObjectKey, now: Timestamp) -> Optio
         has_expired.then(|| {
             Problem::degraded(
                 "CertificateExpired",
-                format!("the certificate of listener {name:?} has expired; renew it"),
+                Explanation::new(format!("the certificate of listener {name:?} has expired"), "renew it"),
             )
         })
     })

@@ -33,6 +33,13 @@ pub fn leftovers(before: &State, after: &State, deleted: &BTreeSet<ObjectKey>) -
                 && missing_target(after, target).is_some()
         }
         Some(Drained::Backend { namespace, name }) => are_gone(&[Name::new(namespace, name).key(Kind::Backend)]),
+        Some(target @ Drained::Server { namespace, name }) => {
+            let endpoints = before.endpoints_of_server(namespace, name);
+            endpoints
+                .iter()
+                .any(|endpoint| deleted.contains(&endpoint.holder.key()))
+                && missing_target(after, target).is_some()
+        }
         Some(Drained::Node(_)) | None => false,
     });
     let bans = bans.map(|ban| Name::of(&ban.metadata).key(Kind::Ban));
@@ -76,7 +83,12 @@ fn drained_endpoints(before: &State, after: &State, old: Option<&Object>, new: &
         return Vec::new();
     };
     let endpoints = after.endpoints_of_backend(backend).into_iter();
-    let drained = endpoints.filter_map(|(address, _)| Some((address, &after.is_draining(address)?.metadata)));
+    let drained = endpoints.filter_map(|(address, _)| {
+        Some((
+            address,
+            &after.is_draining(&backend.metadata.namespace, address)?.metadata,
+        ))
+    });
     let is_new = |address| old.is_none() || !before.holders_of_endpoint(address).contains(&new.key());
     let met =
         drained.filter(|(address, drain)| before.get(&Name::of(drain).key(Kind::Drain)).is_some() && is_new(*address));

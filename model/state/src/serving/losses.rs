@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use guideway_compiler::record;
+use guideway_plan::Explanation;
 use guideway_plan::diagnosis::Cause;
 use guideway_plan::node::BindAddress;
 use guideway_resources::kind::Kind;
@@ -69,7 +71,12 @@ impl ChangeEffect {
         if let Some(problem) = new.iter().find(is_new) {
             let extent = if is_down { "" } else { " some clients" };
             self.losses
-                .push(format!("{route} stops serving{extent}: {}", problem.message));
+                .push(format!("{route} stops serving{extent}: {}", problem.explanation));
+        }
+        if !is_down && keeps_only_down_endpoints(before, after, route) {
+            self.losses.push(format!(
+                "{route} stops serving: every endpoint that keeps a weight fails its health check"
+            ));
         }
         if !is_down || is_unmirrored(after, route) {
             self.add_frontends(before, after, route);
@@ -139,7 +146,7 @@ fn configured_problems(state: &State, route: &ObjectKey) -> Vec<Problem> {
     if is_unmirrored(state, route) {
         problems.push(Problem::down(
             "NotMirrored",
-            "its namespace is not in spec.namespaces of its KubernetesSource",
+            Explanation::new("its namespace is not in spec.namespaces of its KubernetesSource", ""),
         ));
     }
     problems.sort_by_key(|problem| !problem.is_down);
@@ -159,7 +166,10 @@ fn unforwardable_listener(state: &State, route: &ObjectKey) -> Option<Problem> {
         BindAddress::NodeDefault => false,
     };
     let frontends = frontends::of_route(state, route);
-    let message = "kernel forwarding needs a Gateway with its own address; give it one from an IPAddressPool";
+    let message = Explanation::new(
+        "kernel forwarding needs a Gateway with its own address",
+        "give it one from an IPAddressPool",
+    );
     (!frontends.iter().all(has_address)).then(|| Problem {
         is_down: !frontends.iter().any(has_address),
         ..Problem::degraded(reason, message)
@@ -167,7 +177,7 @@ fn unforwardable_listener(state: &State, route: &ObjectKey) -> Option<Problem> {
 }
 
 /// Only NAT takes over a connection that began in the proxy, and only if its TLS is passed through.
-fn tls_obstacle(state: &State, route: &ObjectKey) -> Option<&'static str> {
+fn tls_obstacle(state: &State, route: &ObjectKey) -> Option<Explanation> {
     if route.kind != Kind::TlsRoute {
         return None;
     }
@@ -177,10 +187,17 @@ fn tls_obstacle(state: &State, route: &ObjectKey) -> Option<&'static str> {
         (listeners.iter()).any(|listener| listener.name == point.listener && terminates(listener))
     });
     if is_terminated {
-        return Some("a listener that terminates TLS needs the proxy; set forwarding.mode to Proxy");
+        return Some(Explanation::new(
+            "a listener that terminates TLS needs the proxy",
+            "set forwarding.mode to Proxy",
+        ));
     }
-    has_mode(state, route, ForwardingMode::DirectReturn)
-        .then_some("DirectReturn cannot serve a TLS or QUIC listener; set forwarding.mode to NAT or Proxy")
+    has_mode(state, route, ForwardingMode::DirectReturn).then(|| {
+        Explanation::new(
+            "DirectReturn cannot serve a TLS or QUIC listener",
+            "set forwarding.mode to NAT or Proxy",
+        )
+    })
 }
 
 fn missing_source_addresses(state: &State, route: &ObjectKey) -> Option<Problem> {
@@ -194,10 +211,13 @@ fn missing_source_addresses(state: &State, route: &ObjectKey) -> Option<Problem>
         let BindAddress::Exactly(address) = frontend.socket.address else {
             return None;
         };
-        let found = sources.keys().filter(|source| source.is_ipv4() == address.is_ipv4()).count();
-        let message = format!(
-            "NAT on {address} needs a source address for each of the {nodes} nodes, and there are {found}; add them to an \
-             IPAddressPool with purpose Source"
+        let found = sources
+            .keys()
+            .filter(|source| source.is_ipv4() == address.is_ipv4())
+            .count();
+        let message = Explanation::new(
+            format!("NAT on {address} needs a source address for each of the {nodes} nodes, and there are {found}"),
+            "add them to an IPAddressPool with purpose Source",
         );
         let is_own_source = found == 0 && state.is_announced(address);
         (found < nodes && !is_own_source).then(|| Problem {
@@ -216,4 +236,15 @@ fn is_unmirrored(state: &State, route: &ObjectKey) -> bool {
         }
         _ => false,
     }
+}
+
+/// Whether a write takes the last healthy endpoint from a route, as the promotion of a canary that is down does.
+fn keeps_only_down_endpoints(before: &State, after: &State, route: &ObjectKey) -> bool {
+    let down = before.down_endpoints(route);
+    let has_only_down = |state: &State| {
+        let targets = state.pool(route).map_or(&[][..], |pool| pool.wanted());
+        let mut endpoints = record::endpoints(targets).peekable();
+        endpoints.peek().is_some() && endpoints.all(|endpoint| down.contains(&endpoint))
+    };
+    !down.is_empty() && has_only_down(after) && !has_only_down(before)
 }

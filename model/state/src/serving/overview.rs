@@ -2,18 +2,23 @@
 
 use std::collections::BTreeMap;
 
+use guideway_plan::Explanation;
 use guideway_plan::plan::ListenerName;
 use guideway_plan::traffic::Key;
 use guideway_resources::kind::Kind;
 use guideway_resources::meta::{Condition, ConditionStatus, Timestamp, UnixMillis};
 use guideway_resources::object::{Object, ObjectKey};
+use guideway_resources::resource::AcmeCertificate;
 use guideway_status::condition::{ACCEPTED, HEALTHY, PROGRAMMED};
+use guideway_status::explain;
 use guideway_status::owner::Owner;
 use guideway_status::view::StateView;
 
 use super::route::route_problems_at;
 use super::{Problem, certificates, removed_frontends, route_name, route_problems};
 use crate::state::State;
+
+const ACME_REMEDY: &str = "check that the CA reaches the challenge; the order is tried again by itself";
 
 /// Problems of routes, listeners, namespaces and the cluster.
 pub type Problems = BTreeMap<Key, Vec<Problem>>;
@@ -56,7 +61,7 @@ pub(crate) fn located(state: &State, now: UnixMillis) -> Vec<Located> {
         for (listener, condition) in unprogrammed(state, owner) {
             let problem = Problem {
                 is_down: condition.reason != "Pending",
-                ..Problem::degraded("NotProgrammed", &condition.message)
+                ..Problem::degraded("NotProgrammed", explain_listener(state, owner, listener, condition))
             };
             let key = Key::Listener(ListenerName::of(owner, listener));
             add(key, Some(owner.clone()), problem, Some(condition.last_transition_time));
@@ -78,7 +83,7 @@ fn of_conflicts(state: &State) -> impl Iterator<Item = Located> {
             let key = object.key();
             Some(Located {
                 key: namespace(state, &key.namespace),
-                problem: Problem::degraded("Conflicted", format!("{key}: {}", conflict.message)),
+                problem: Problem::degraded("Conflicted", explain::by_reason(conflict).about(&key)),
                 object: Some(key),
                 since: Some(conflict.last_transition_time),
             })
@@ -98,28 +103,27 @@ fn of_changes(state: &State, now: UnixMillis) -> Vec<Located> {
     };
     for removed in removed_frontends(state, now) {
         let (number, frontend, route) = (removed.revision, &removed.frontend, &removed.route);
-        let text = format!(
-            "revision {number} removed {frontend} while {route} had traffic; undo it with `guideway rollback --only {number}`"
+        let text = Explanation::new(
+            format!("revision {number} removed {frontend} while {route} had traffic"),
+            format!("undo it with `guideway rollback --only {number}`"),
         );
         let since = state.history().get(number).map(|revision| revision.time.into());
         add(
             namespace(state, &route.namespace),
             None,
-            of_revision("FrontendRemoved", number, &text),
+            of_revision("FrontendRemoved", number, text),
             since,
         );
     }
     for pending in state.history().unconfirmed().pending() {
         if let Some(failure) = &pending.failure {
             let number = pending.revision.number;
-            let text =
-                format!("revision {number} was not confirmed, and is not rolled back in full: {failure}; correct that");
-            add(
-                Key::Cluster,
-                None,
-                of_revision("RollbackFailed", number, &text),
-                Some(pending.deadline.into()),
+            let text = Explanation::new(
+                format!("revision {number} was not confirmed, and is not rolled back in full: {failure}"),
+                "remove that obstacle",
             );
+            let problem = of_revision("RollbackFailed", number, text);
+            add(Key::Cluster, None, problem, Some(pending.deadline.into()));
         }
     }
     for (input, message) in state.ignored_updates() {
@@ -129,16 +133,22 @@ fn of_changes(state: &State, now: UnixMillis) -> Vec<Located> {
     for ban in state.bans().filter(|ban| !ban.has_expired(now)) {
         if let Some(cidr) = ban.spec.cidrs.iter().find(|cidr| cidr.network().parts().1 == 0) {
             let name = &ban.metadata.name;
-            let message =
-                format!("Ban {name} refuses every client of its address family; lift it with `guideway unban {cidr}`");
+            let message = Explanation::new(
+                format!("Ban {name} refuses every client of its address family"),
+                format!("lift it with `guideway unban {cidr}`"),
+            );
             let problem = Problem::degraded("AllClientsBanned", message);
             add(Key::Cluster, None, problem, ban.metadata.creation_timestamp);
         }
     }
     for certificate in state.acme_certificates() {
         if let Some(failure) = certificate.failure() {
-            let problem = Problem::degraded("ACMERenewalFailing", format!("{}: {failure}", certificate.key()));
-            let renewable = certificate.status.conditions.iter().find(|one| one.message == failure);
+            let problem = Problem::degraded(
+                "ACMERenewalFailing",
+                Explanation::new(failure, ACME_REMEDY).about(certificate.key()),
+            );
+            let mut conditions = certificate.status.conditions.iter();
+            let renewable = conditions.find(|one| one.condition_type == AcmeCertificate::RENEWABLE);
             let since = renewable.map(|condition| condition.last_transition_time);
             add(
                 namespace(state, &certificate.metadata.namespace),
@@ -188,7 +198,7 @@ pub fn object_problems(state: &State, key: &ObjectKey) -> Vec<Problem> {
         let refusals =
             conditions.filter(|found| found.condition_type == ACCEPTED && found.status == ConditionStatus::False);
         return refusals
-            .map(|found| Problem::degraded(&found.reason, &found.message))
+            .map(|found| Problem::degraded(&found.reason, Explanation::new(&found.message, "")))
             .collect();
     }
     match key.kind {
@@ -197,7 +207,7 @@ pub fn object_problems(state: &State, key: &ObjectKey) -> Vec<Problem> {
             .map(|(name, found)| {
                 Problem::degraded(
                     &format!("NotProgrammed:{name}"),
-                    format!("listener {name:?}: {}", found.message),
+                    explain_listener(state, key, name, found).about(format_args!("listener {name:?}")),
                 )
             })
             .collect(),
@@ -223,6 +233,13 @@ fn unprogrammed<'a>(state: &'a State, owner: &ObjectKey) -> impl Iterator<Item =
     })
 }
 
+fn explain_listener(state: &State, owner: &ObjectKey, listener: &str, condition: &Condition) -> Explanation {
+    match Owner::of(state, owner) {
+        Some(owner) => explain::listener(state, &owner, listener, condition),
+        None => explain::by_reason(condition),
+    }
+}
+
 /// The routes of all kinds, in one namespace or in all.
 pub(super) fn routes<'a>(state: &'a State, namespace: Option<&'a str>) -> impl Iterator<Item = &'a Object> {
     let kinds = [Kind::TcpRoute, Kind::UdpRoute, Kind::TlsRoute].into_iter();
@@ -237,9 +254,10 @@ fn namespace(state: &State, name: &str) -> Key {
     }
 }
 
-fn of_revision(reason: &str, number: u64, text: &str) -> Problem {
+fn of_revision(reason: &str, number: u64, mut explanation: Explanation) -> Problem {
+    explanation.remedy += &format!(", or accept it with `guideway confirm {number}`");
     Problem {
         revision: Some(number),
-        ..Problem::degraded(reason, format!("{text}, or accept it with `guideway confirm {number}`"))
+        ..Problem::degraded(reason, explanation)
     }
 }

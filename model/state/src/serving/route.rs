@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use guideway_compiler::record;
-use guideway_plan::diagnosis::{Cause, Subject};
+use guideway_plan::Explanation;
+use guideway_plan::diagnosis::{Cause, Finding, Subject, summarize};
 use guideway_plan::node::{BindAddress, BindResult, Protocol};
 use guideway_plan::plan::ListenerName;
 use guideway_plan::traffic::RouteName;
@@ -15,10 +16,12 @@ use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{AnyRoute, CONTROLLER_NAME, WriterStatus};
 use guideway_resources::settings::ForwardingMode;
 use guideway_status::backend_traffic;
-use guideway_status::condition::{HEALTHY, PROGRAMMED, RESOLVED_REFS, SUPERSEDED, SURVIVES_NODE_LOSS};
-use guideway_status::healthy::ENDPOINTS_DOWN_MESSAGE;
+use guideway_status::condition::{HEALTHY, PROGRAMMED, RESOLVED_REFS, SUPERSEDED, SURVIVES_NODE_LOSS, enumerate};
+use guideway_status::explain;
+use guideway_status::healthy::endpoints_down;
 use guideway_status::index::backend_key;
 use guideway_status::view::StateView;
+use guideway_status::wording;
 
 use super::{ENDPOINTS_DOWN, Problem, certificates, frontends};
 use crate::history::Frontend;
@@ -36,10 +39,13 @@ pub(super) fn route_problems_at(state: &State, key: &ObjectKey, now: UnixMillis)
     };
     let frontends = frontends::of_route(state, key);
     if frontends.is_empty() {
-        return vec![without_frontend(&route)];
+        return vec![without_frontend(state, &route)];
     }
     let is_unreachable = frontends.iter().all(|frontend| is_unreachable(state, frontend));
     let mut problems = Vec::from_iter(of_pool(state, key, &route));
+    if problems.iter().all(|problem| !problem.is_down) {
+        problems.extend(of_refusing_endpoints(state, key));
+    }
     for condition in conditions(&route, HEALTHY, ConditionStatus::False) {
         let is = |cause: &Cause| cause.reason() == condition.reason;
         // `of_pool` judges the health checks.
@@ -52,7 +58,7 @@ pub(super) fn route_problems_at(state: &State, key: &ObjectKey, now: UnixMillis)
         problems.push(Problem {
             is_down: (is_unreachable && !is_observed) || is(&Cause::ForwardingNotSupported),
             is_observed,
-            ..Problem::degraded(&condition.reason, &condition.message)
+            ..Problem::degraded(&condition.reason, explain::route(state, &route, condition))
         });
     }
     problems.extend(certificates::problem(state, key, now.into()));
@@ -155,17 +161,20 @@ pub(super) fn conditions<'a>(
     all.filter(move |found| found.condition_type == name && found.status == status)
 }
 
-fn without_frontend(route: &AnyRoute<'_>) -> Problem {
+fn without_frontend(state: &State, route: &AnyRoute<'_>) -> Problem {
     let superseded = conditions(route, SUPERSEDED, ConditionStatus::True);
     let unhealthy = conditions(route, HEALTHY, ConditionStatus::False);
     let is_of_listener = |found: &&Condition| {
         found.reason != ENDPOINTS_DOWN && Cause::ALL.iter().all(|cause| cause.reason() != found.reason)
     };
     match superseded.chain(unhealthy).find(is_of_listener) {
-        Some(condition) => Problem::down(&condition.reason, &condition.message),
+        Some(condition) => Problem::down(&condition.reason, explain::route(state, route, condition)),
         None => Problem::down(
             "NotAttached",
-            "no listener sends it traffic; check spec.parentRefs, and the class and status of the Gateway",
+            Explanation::new(
+                "no listener sends it traffic",
+                "check spec.parentRefs, and the class and status of the Gateway",
+            ),
         ),
     }
 }
@@ -183,6 +192,42 @@ fn is_unreachable(state: &State, frontend: &Frontend) -> bool {
         }
 }
 
+/// The live nodes' findings, if no connection to an endpoint succeeds. Silence counts only if all nodes meet it, because a firewall may
+/// block just one.
+fn findings_of_total_failure<'a>(state: &'a State, key: &ObjectKey) -> Option<Vec<&'a Finding>> {
+    let nodes = Vec::from_iter(state.serving_nodes().map(|(_, node)| node).filter(|node| node.live));
+    if nodes.iter().all(|node| node.findings.is_empty()) {
+        return None;
+    }
+    let subjects = subjects(state, key);
+    let (mut findings, mut failing_nodes) = (Vec::new(), 0);
+    for node in &nodes {
+        let own = subjects.iter().filter_map(|subject| node.findings.get(subject));
+        let own = Vec::from_iter(own.flatten().filter(|finding| finding.cause.is_of_connecting()));
+        failing_nodes += usize::from(!own.is_empty());
+        findings.extend(own);
+    }
+    let is_refused = findings.iter().all(|finding| finding.cause == Cause::ConnectRefused);
+    let is_total = findings.iter().all(|finding| finding.seen >= finding.of);
+    (!findings.is_empty() && is_total && (is_refused || failing_nodes == nodes.len())).then_some(findings)
+}
+
+/// Whether every recent attempt to connect to an endpoint of a route has failed.
+pub(crate) fn refuses_all(state: &State, key: &ObjectKey) -> bool {
+    findings_of_total_failure(state, key).is_some()
+}
+
+fn of_refusing_endpoints(state: &State, key: &ObjectKey) -> Option<Problem> {
+    let findings = findings_of_total_failure(state, key)?;
+    let endpoints = Vec::from_iter(record::endpoints(state.pool(key)?.wanted()));
+    let cause = findings.first()?.cause;
+    let text = summarize(&findings, &enumerate(&endpoints, ", "));
+    Some(Problem {
+        is_observed: true,
+        ..Problem::down(cause.reason(), Explanation::new(text, wording::advice(state, cause)))
+    })
+}
+
 fn of_pool(state: &State, key: &ObjectKey, route: &AnyRoute<'_>) -> Option<Problem> {
     if let Some((backend, writer)) = state.writer_of_route(key) {
         match writer
@@ -191,9 +236,9 @@ fn of_pool(state: &State, key: &ObjectKey, route: &AnyRoute<'_>) -> Option<Probl
         {
             Some((_, (FirstCheck::Pending, _))) => return None,
             Some((endpoint, (FirstCheck::Failing, failure))) => {
-                let message = format!(
-                    "the writer {endpoint} of {backend} fails this route's health check: {failure}; correct the check, because the \
-                     next writer must pass those of all routes"
+                let message = Explanation::new(
+                    format!("the writer {endpoint} of {backend} fails this route's health check: {failure}"),
+                    "correct the check, because the next writer must pass those of all routes",
                 );
                 return Some(Problem::degraded("WriterFailsCheck", message));
             }
@@ -209,31 +254,41 @@ fn of_pool(state: &State, key: &ObjectKey, route: &AnyRoute<'_>) -> Option<Probl
     if record::endpoints(targets).any(|endpoint| !down.contains(&endpoint)) {
         let is_rejecting = record::endpoints(targets).count() < targets.len();
         let condition = unresolved.filter(|_| is_rejecting)?;
-        return Some(Problem::degraded(&condition.reason, &condition.message));
+        return Some(Problem::degraded(
+            &condition.reason,
+            explain::route(state, route, condition),
+        ));
     }
     if !down.is_empty() {
         return Some(Problem {
             is_observed: true,
-            ..Problem::down(ENDPOINTS_DOWN, ENDPOINTS_DOWN_MESSAGE)
+            ..Problem::down(ENDPOINTS_DOWN, endpoints_down())
         });
     }
     let reason = Cause::NoEndpoints.reason();
     let explains = |found: &&Condition| [reason, "EndpointNotAllowed", "BackendTLSNotValid"].contains(&&*found.reason);
     let unhealthy = conditions(route, HEALTHY, ConditionStatus::False).find(explains);
     if let Some((backend, condition)) = name_conditions(state, route, ConditionStatus::False).next() {
-        let message = format!("{backend}: {}; correct the name, or its DNS record", condition.message);
+        let message = Explanation::new(&condition.message, "correct the name, or its DNS record").about(backend);
         return Some(Problem::down(reason, message)).filter(|_| !is_resolving(state, route));
     }
     match unhealthy.or(unresolved) {
         _ if is_resolving(state, route) => None,
         // ResolvedRefs names the reference.
-        Some(condition) if condition.reason == reason => {
-            Some(Problem::down(reason, &unresolved.unwrap_or(condition).message))
-        }
-        Some(condition) => Some(Problem::down(&condition.reason, &condition.message)),
+        Some(condition) if condition.reason == reason => Some(Problem::down(
+            reason,
+            explain::route(state, route, unresolved.unwrap_or(condition)),
+        )),
+        Some(condition) => Some(Problem::down(
+            &condition.reason,
+            explain::route(state, route, condition),
+        )),
         None => Some(Problem::down(
             reason,
-            "no endpoint takes new sessions; check its backends, their weights and the Drains",
+            Explanation::new(
+                "no endpoint takes new sessions",
+                "check its backends, their weights and the Drains",
+            ),
         )),
     }
 }
@@ -244,9 +299,10 @@ fn of_writer(state: &State, key: &ObjectKey, writer: &WriterStatus) -> Option<Pr
         ..problem
     };
     if let Some(vacancy) = writer.vacancy() {
+        let remedy = "`guideway get endpointhealths` has the results of the endpoints' checks";
         return Some(observed(Problem::down(
             "NoWriter",
-            format!("{key} has no writer: {vacancy}"),
+            Explanation::new(format!("{key} has no writer: {vacancy}"), remedy),
         )));
     }
     let Some(Object::Backend(backend)) = state.get(key) else {
@@ -259,8 +315,9 @@ fn of_writer(state: &State, key: &ObjectKey, writer: &WriterStatus) -> Option<Pr
         _ => false,
     };
     let (_, server) = state.writers_of_same_servers(backend).find(has_other_writer)?;
-    let message = format!(
-        "{key} shares the server {server} with another Backend, which has another writer; use one Backend for both"
+    let message = Explanation::new(
+        format!("{key} shares the server {server} with another Backend, which has another writer"),
+        "use one Backend for both",
     );
     Some(observed(Problem::degraded("WritersDiffer", message)))
 }

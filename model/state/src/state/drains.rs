@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use guideway_compiler::record::names;
 use guideway_plan::node::NodeId;
+use guideway_plan::pin::PoolNumber;
 use guideway_resources::kind::Kind;
 use guideway_resources::level;
 use guideway_resources::meta::{Timestamp, Uid, UnixMillis};
@@ -41,9 +42,9 @@ impl State {
         })
     }
 
-    /// The oldest Drain that covers an endpoint.
-    pub fn is_draining(&self, endpoint: SocketAddr) -> Option<&Arc<Drain>> {
-        self.drain(&self.drain_effect(endpoint)?.drain.key)
+    /// The oldest Drain that covers an endpoint for the routes of a namespace.
+    pub fn is_draining(&self, namespace: &str, endpoint: SocketAddr) -> Option<&Arc<Drain>> {
+        self.drain(&self.drain_effect(namespace, endpoint)?.drain.key)
     }
 
     /// Every draining endpoint, with its oldest Drain.
@@ -75,28 +76,48 @@ impl State {
     /// count, but may still fail over. Linear in the pinned flows of the affected pools.
     pub fn flows_pinned_to_drain(&self, name: &str) -> BTreeMap<NodeId, u64> {
         let mut followed = self.endpoints_of_drain(name);
+        let scope = self.namespace_of_drain(name);
         followed.retain(|endpoint| {
             let rechooses = self
-                .drain_effect(*endpoint)
+                .drain_effect(scope.unwrap_or_default(), *endpoint)
                 .is_some_and(|drain_effect| drain_effect.rebalances_flows);
-            !rechooses && !self.is_closing(*endpoint)
+            !rechooses && !self.is_closing(scope.unwrap_or_default(), *endpoint)
         });
-        self.pins().flows_to(&followed)
+        self.pins().flows_to(&followed, |pool| self.is_pool_in(scope, pool))
     }
 
     /// Counts the clients that a Drain's endpoints keep, by node. `None` while some may have no pin yet, which is until the tables
     /// without those endpoints are active. Linear in the pins of the affected pools.
     pub fn clients_kept_by_drain(&self, name: &str) -> Option<BTreeMap<NodeId, u64>> {
         let mut kept = self.endpoints_of_drain(name);
-        kept.retain(|endpoint| self.keeps_affinity(*endpoint));
+        let scope = self.namespace_of_drain(name);
+        kept.retain(|endpoint| self.keeps_affinity(scope.unwrap_or_default(), *endpoint));
         let is_in_table = |endpoint: &SocketAddr| {
-            let routes = self.routes_of_endpoint(*endpoint);
+            let mut routes = self.routes_of_endpoint(*endpoint);
+            routes.retain(|route| scope.is_none_or(|namespace| namespace == route.namespace));
             let mut records = routes.iter().filter_map(|route| self.pool(route));
             records.any(|record| {
                 names(&record.active, *endpoint) || record.prepared.iter().any(|list| names(list, *endpoint))
             })
         };
-        (!kept.iter().any(is_in_table)).then(|| self.pins().clients_to(&kept))
+        (!kept.iter().any(is_in_table)).then(|| self.pins().clients_to(&kept, |pool| self.is_pool_in(scope, pool)))
+    }
+
+    fn namespace_of_drain(&self, name: &str) -> Option<&str> {
+        self.drain(&drain_key(name))?.spec.target.namespace()
+    }
+
+    fn is_pool_in(&self, scope: Option<&str>, pool: PoolNumber) -> bool {
+        scope.is_none_or(|namespace| {
+            self.pool_route(pool)
+                .is_some_and(|(route, _)| route.namespace == namespace)
+        })
+    }
+
+    /// Whether a route outside a namespace has this endpoint too.
+    pub fn is_shared_endpoint(&self, namespace: &str, address: SocketAddr) -> bool {
+        let routes = self.routes_of_endpoint(address);
+        routes.iter().any(|route| route.namespace != namespace)
     }
 
     /// Whether some Backend or EndpointSlice has this endpoint.
@@ -116,7 +137,11 @@ impl State {
     /// Routes that a Drain may affect.
     pub(crate) fn routes_of_drain(&self, drain: &Drain) -> BTreeSet<ObjectKey> {
         let addresses = self.drained_endpoints_of(drain).into_iter();
-        addresses.flat_map(|address| self.routes_of_endpoint(address)).collect()
+        let scope = drain.spec.target.namespace();
+        let routes = addresses.flat_map(|address| self.routes_of_endpoint(address));
+        routes
+            .filter(|route| scope.is_none_or(|namespace| namespace == route.namespace))
+            .collect()
     }
 
     /// A Backend's static and DNS-resolved endpoints, with their weights.
@@ -172,6 +197,7 @@ impl State {
                     rebalances_flows: drain.spec.udp == DrainUdp::Rechoose,
                     closes: matches!(phase(drain), DrainPhase::Closing | DrainPhase::Drained),
                     keeps_clients: drain.spec.affinity == DrainAffinity::Keep && phase(drain) == DrainPhase::Draining,
+                    namespace: drain.spec.target.namespace().map(str::to_owned),
                 };
                 (drain_effect, self.drained_endpoints_of(drain))
             });
@@ -318,9 +344,9 @@ impl State {
     fn last_endpoints(&self, drain: &Drain) -> Vec<Cause> {
         let own = Name::of(&drain.metadata).key(Kind::Drain);
         let addresses = self.addresses_of(drain);
-        let drained_by_others = |address: &SocketAddr| {
-            let mut drain_effects = self.index.drained.of(address);
-            drain_effects.any(|drain_effect| drain_effect.drain.key != own)
+        let drained_by_others = |namespace: &str, address: SocketAddr| {
+            let mut effects = self.drain_effects(namespace, address);
+            effects.any(|effect| effect.drain.key != own)
         };
         let mut causes = Vec::new();
         for key in self.routes_of_drain(drain) {
@@ -328,7 +354,9 @@ impl State {
             let agreed_down = self.pool(&key).map(|pool| &*pool.health.down).unwrap_or_default();
             let is_down = |address: &SocketAddr| agreed_down.binary_search(address).is_ok();
             for (origin, ready) in undrained(self, &route) {
-                let left = ready.into_iter().filter(|address| !drained_by_others(address));
+                let left = ready
+                    .into_iter()
+                    .filter(|address| !drained_by_others(&key.namespace, *address));
                 let (down, up): (Vec<SocketAddr>, Vec<SocketAddr>) = left.partition(is_down);
                 // Panic mode: if none is up, all are in use.
                 let used = if up.is_empty() { &down } else { &up };
@@ -382,6 +410,10 @@ impl State {
                     }
                     _ => BTreeSet::new(),
                 }
+            }
+            Some(Drained::Server { namespace, name }) => {
+                let endpoints = self.endpoints_of_server(namespace, name).into_iter();
+                endpoints.map(|endpoint| endpoint.address).collect()
             }
             Some(Drained::Node(_)) | None => BTreeSet::new(),
         }

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use guideway_plan::Explanation;
 use guideway_resources::certificate::{Content, Unusable};
 use guideway_resources::kind::Kind;
 use guideway_resources::level;
@@ -20,14 +21,14 @@ use super::State;
 impl State {
     /// The Secrets and ConfigMaps whose last good version is in use, once each and in key order. The message has the
     /// cause and the remedy, and does not name the object.
-    pub(crate) fn ignored_updates(&self) -> Vec<(ObjectKey, String)> {
-        let mut updates: Vec<(ObjectKey, String)> = Vec::new();
+    pub(crate) fn ignored_updates(&self) -> Vec<(ObjectKey, Explanation)> {
+        let mut updates: Vec<(ObjectKey, Explanation)> = Vec::new();
         for input in self.last_good.keys().filter(|input| inputs::is_used(self, input)) {
             let Some(message) = up_to_date::ignored_update(self, input) else {
                 continue;
             };
             match updates.last_mut() {
-                Some((key, first)) if *key == input.0 => *first += &format!("; {message}"),
+                Some((key, first)) if *key == input.0 => first.cause += &format!("; {}", message.cause),
                 _ => updates.push((input.0.clone(), message)),
             }
         }

@@ -78,7 +78,7 @@ pub(super) struct Work {
     /// Whether port ranges must be re-evaluated.
     port_ranges: bool,
     /// Drains whose endpoints may have changed.
-    dirty_drains: BTreeSet<ObjectKey>,
+    pub(super) dirty_drains: BTreeSet<ObjectKey>,
     /// Objects whose status may change, in the order in which their changes are published.
     pub(super) dirty_status: BTreeSet<ObjectKey>,
     /// Routes whose pools may have changed.
@@ -381,6 +381,9 @@ impl State {
         for ip in &events.addresses {
             let drains = self.index.drains_of_ip.of(ip);
             work.dirty_status.extend(drains.map(|drain| drain.key.clone()));
+        }
+        if !events.names.is_empty() {
+            self.queue_server_drains(None, work);
         }
         for name in &events.names {
             let name = guideway_resources::srv::lookup_key_of(name).to_owned();

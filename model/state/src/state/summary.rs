@@ -25,7 +25,7 @@ impl State {
                 for (address, weight) in self.endpoints_of_backend(backend) {
                     endpoints.insert(
                         address,
-                        weight > 0 && self.drain_effect(address).is_none() && !down.contains(&address),
+                        weight > 0 && self.drain_effect(&key.namespace, address).is_none() && !down.contains(&address),
                     );
                 }
             }

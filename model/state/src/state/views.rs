@@ -87,6 +87,10 @@ impl StateView for State {
         State::is_endpoint(self, address)
     }
 
+    fn is_server(&self, namespace: Option<&str>, name: &str) -> bool {
+        !self.endpoints_of_server(namespace, name).is_empty()
+    }
+
     fn endpoints_of_backend(&self, backend: &Backend) -> Vec<(SocketAddr, u32)> {
         State::endpoints_of_backend(self, backend)
     }

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use guideway_plan::Explanation;
 use guideway_plan::floating::{HookReport, ProblemKind};
 use guideway_resources::meta::Timestamp;
 use guideway_resources::resource::{HookState, HookStatus};
@@ -51,8 +52,15 @@ pub(super) fn unrouted(state: &dyn StateView, address: IpAddr) -> Option<Derived
 /// A failed condition if the owner's last call failed. It leaves out the hook's output, because tenants see it on their Gateways.
 pub(super) fn failing(state: &dyn StateView, address: IpAddr, condition: &'static str) -> Option<Derived> {
     let (owner, _) = owner_report(state, address).filter(|(_, report)| report.failures > 0)?;
-    let message = format!("the hook fails on node {owner:?}; see status.hook.lastError of FloatingAddress {address}");
-    Some(Derived::fails(condition, ProblemKind::HookFailed.reason(), message))
+    let explanation = Explanation::new(
+        format!("the hook fails on node {owner:?}"),
+        format!("see status.hook.lastError of FloatingAddress {address}"),
+    );
+    Some(Derived::fails_with(
+        condition,
+        ProblemKind::HookFailed.reason(),
+        explanation,
+    ))
 }
 
 /// The owner's name and calls, if the address has a hook and an owner.

@@ -220,10 +220,14 @@ fn writer_edges(backend: &Backend, key: &ObjectKey) -> impl Iterator<Item = Edge
 
 fn drain_edges(drain: &Drain) -> Vec<Edge> {
     let precedence = Precedence::of(Kind::Drain, &drain.metadata);
-    let target = drain.spec.target.drained().map(|target| match target {
-        Drained::Endpoint(address) => Edge::DrainedAddress(address.ip(), precedence.clone()),
-        Drained::Backend { namespace, name } => Edge::DrainedBackend(Name::new(namespace, name), precedence.clone()),
-        Drained::Node(name) => Edge::DrainedNode(name.to_owned(), precedence.clone()),
+    let target = drain.spec.target.drained().and_then(|target| match target {
+        Drained::Endpoint(address) => Some(Edge::DrainedAddress(address.ip(), precedence.clone())),
+        Drained::Backend { namespace, name } => {
+            Some(Edge::DrainedBackend(Name::new(namespace, name), precedence.clone()))
+        }
+        Drained::Node(name) => Some(Edge::DrainedNode(name.to_owned(), precedence.clone())),
+        // Any object with endpoints may change it.
+        Drained::Server { .. } => None,
     });
     let mut edges: Vec<Edge> = target.into_iter().collect();
     let deadline = drain.deadline().filter(|_| drain.status.phase == DrainPhase::Draining);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use guideway_resources::quantity::quantity;
 
-use super::{AddressMatch, Bound, Field, Named, Test};
+use super::{AddressMatch, Bound, Field, Named, ServerMatch, Test};
 use crate::node::Protocol;
 use crate::plan::Why;
 use crate::session::{SessionQueryError, SessionState};
@@ -16,13 +16,16 @@ const MAX_TERMS: usize = 32;
 const FIELDS: &str = "must be one of node, listener, gateway, route, namespace, endpoint, client, protocol, state, sni, \
                       why, age, idle, bytes, port, source, address, survives";
 
-pub(super) fn tests(selector: &str) -> Result<Vec<Test>, SessionQueryError> {
+/// Finds a server by its name.
+pub(super) type Servers<'a> = &'a dyn Fn(&str) -> Option<ServerMatch>;
+
+pub(super) fn tests(selector: &str, servers: Servers<'_>) -> Result<Vec<Test>, SessionQueryError> {
     let mut tests = Vec::new();
     for term in terms(selector) {
         if tests.len() == MAX_TERMS {
             return Err(invalid("fieldSelector", selector, "must have at most 32 terms"));
         }
-        tests.push(test(&term)?);
+        tests.push(test(&term, servers)?);
     }
     Ok(tests)
 }
@@ -52,7 +55,7 @@ fn terms(selector: &str) -> Vec<String> {
     terms
 }
 
-fn test(term: &str) -> Result<Test, SessionQueryError> {
+fn test(term: &str, servers: Servers<'_>) -> Result<Test, SessionQueryError> {
     let index = term.find(['=', '!', '<', '>']);
     let (name, rest) = term.split_at(index.unwrap_or(term.len()));
     let signs = [
@@ -76,7 +79,7 @@ fn test(term: &str) -> Result<Test, SessionQueryError> {
     let short = ["metadata.", "spec.", "status."]
         .iter()
         .find_map(|prefix| name.strip_prefix(prefix));
-    field(short.unwrap_or(name), operator, value)
+    field(short.unwrap_or(name), operator, value, servers)
         .map(|field| Test {
             negated: (operator == Operator::Unequal) != (matches!(field, Field::Survives { .. }) && value == "false"),
             field,
@@ -85,7 +88,7 @@ fn test(term: &str) -> Result<Test, SessionQueryError> {
 }
 
 /// Parses a term's field and value, or returns the broken rule.
-fn field(name: &str, operator: Operator, value: &str) -> Result<Field, &'static str> {
+fn field(name: &str, operator: Operator, value: &str, servers: Servers<'_>) -> Result<Field, &'static str> {
     let measured = matches!(operator, Operator::More | Operator::Less);
     match name {
         "age" | "idle" | "bytes" if !measured => Err("must be compared with > or <"),
@@ -103,7 +106,9 @@ fn field(name: &str, operator: Operator, value: &str) -> Result<Field, &'static 
         "gateway" => Ok(Field::Gateway(named(value)?)),
         "route" => Ok(Field::Route(named(value)?)),
         "namespace" => Ok(Field::Namespace(text(value)?)),
-        "endpoint" => Ok(Field::Endpoint(place(value)?)),
+        "endpoint" => (AddressMatch::parse(value).map(Field::Endpoint))
+            .or_else(|| servers(value).map(Field::Server))
+            .ok_or("must be an address such as 10.0.0.7 or 10.0.0.7:5432, a port such as :5432, a CIDR, or a name that `guideway get servers` lists"),
         "client" => Ok(Field::Client(place(value)?)),
         "source" => Ok(Field::Source(place(value)?)),
         "address" => Ok(Field::Address(place(value)?)),

@@ -157,7 +157,8 @@ impl State {
 
     /// Adds a user to an address or removes one. The FloatingAddress exists while it has users.
     fn set_use(&mut self, batch: &mut Batch, user: &ObjectKey, address: IpAddr, uses: bool, events: &mut Events) {
-        if self.floating_address(address).is_none() {
+        let is_new = self.floating_address(address).is_none();
+        if is_new {
             let mut floating = FloatingAddress::default();
             floating.metadata.name = address.to_string();
             let uid = Uid(format!("address-{address}-{}", self.revision));
@@ -168,7 +169,9 @@ impl State {
             return;
         };
         let users = &mut Arc::make_mut(&mut floating).status.users;
-        users.retain(|other| other.key() != *user);
+        if self.index.allocations.of_user.contains(&(user.clone(), address)) {
+            users.retain(|other| other.name != user.name || other.key() != *user);
+        }
         if uses {
             let pool = self.address_pool_of(address);
             users.push(AddressUser::of(
@@ -179,6 +182,10 @@ impl State {
         } else {
             self.index.allocations.of_user.remove(&(user.clone(), address));
         }
+        // The other users are affected only if the address comes or goes.
+        if is_new || users.is_empty() || self.level < level::INDEPENDENT_USERS {
+            events.locality.insert(address);
+        }
         if users.is_empty() {
             self.remove(batch, &address_key(address));
             self.index.allocations.all.remove(&address);
@@ -186,7 +193,6 @@ impl State {
         } else {
             self.put(batch, Object::FloatingAddress(floating));
         }
-        events.locality.insert(address);
         events.readdressed.insert(user.clone());
         let pool = self.address_pool_of(address);
         events

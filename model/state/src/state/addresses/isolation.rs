@@ -108,11 +108,14 @@ impl State {
     /// The namespaces whose Gateways and Services have an address.
     pub(super) fn namespaces_of_address(&self, address: IpAddr) -> BTreeSet<String> {
         let users = self.floating_address(address).into_iter();
-        let users = users.flat_map(|floating| &floating.status.users).map(|user| user.key());
-        users
-            .filter(|user| user.kind != Kind::IpAddressPool)
-            .map(|user| user.namespace)
-            .collect()
+        let users = users.flat_map(|floating| &floating.status.users);
+        let mut namespaces = BTreeSet::new();
+        for user in users {
+            if !namespaces.contains(&user.namespace) && user.key().kind != Kind::IpAddressPool {
+                namespaces.insert(user.namespace.clone());
+            }
+        }
+        namespaces
     }
 
     /// Describes an existing use of a pool's addresses that its `sharing` forbids.

@@ -116,6 +116,9 @@ impl State {
 
     /// Queues the Drains of an object's old and new endpoints, whose status says whether the target exists.
     fn queue_drain_status(&self, before: Option<&Object>, now: Option<&Object>, work: &mut Work) {
+        if let Some(object) = now.or(before).filter(|object| State::lists_endpoints(object.kind())) {
+            self.queue_server_drains(Some(&object.meta().namespace), work);
+        }
         if self.index.drains_of_ip.iter().next().is_none() {
             return;
         }

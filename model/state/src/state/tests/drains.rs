@@ -147,9 +147,12 @@ fn endpoint_is_drained_in_every_pool() {
         [DRAINING, DRAINING, DRAINING]
     );
     assert_eq!(standings(&world, "10.0.0.2:80", &mut plan), [READY, None, None]);
-    let found = world.state.is_draining(address("10.0.0.1:80")).expect("drained");
+    let found = world
+        .state
+        .is_draining("default", address("10.0.0.1:80"))
+        .expect("drained");
     assert_eq!(found.metadata.name, "d");
-    assert!(world.state.is_draining(address("10.0.0.1:81")).is_none());
+    assert!(world.state.is_draining("default", address("10.0.0.1:81")).is_none());
     let mut json = of_endpoint("d", "10.0.0.1", 80);
     json["spec"]["udp"] = json!("Rechoose");
     world.replace(json);
@@ -220,7 +223,7 @@ fn departed_list_keeps_most_recent_endpoints() {
         (State::DEPARTED_OF_DRAIN, address("10.0.1.1:80"))
     );
     assert_eq!(left.last(), Some(&address("10.0.2.1:80")));
-    assert!(world.state.is_draining(address("10.0.1.0:80")).is_none());
+    assert!(world.state.is_draining("default", address("10.0.1.0:80")).is_none());
 }
 
 #[test]
