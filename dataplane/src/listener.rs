@@ -50,7 +50,7 @@ pub(crate) struct ListenerState {
     socket: SocketKey,
     seed: Seed,
     pool: Option<Arc<Pool>>,
-    settings: Arc<ClientSettings>,
+    pub(crate) settings: Arc<ClientSettings>,
     /// Admission control, built on first use; `None` if the listener has no limits.
     guard: OnceCell<Option<Rc<ListenerGuard>>>,
     /// The session counters for limits, shared across plans.

@@ -21,7 +21,7 @@ use std::time::Duration;
 use guideway_log_file::{LogFile, Readers};
 use metrics::Counter;
 
-use crate::access_log::config::{AccessLogConfig, AccessLogSink, AccessLogTarget};
+use crate::access_log::config::{AccessLogConfig, AccessLogTarget};
 use crate::access_log::line::Line;
 use crate::shares::Shares;
 use crate::traffic::lock;
@@ -76,14 +76,14 @@ impl AccessLog {
                 })?)
             }
         };
-        let sink = config.sink.clone();
+        let config = config.clone();
         // The shares bound the queue; the channel has room for all of them.
         let (sender, receiver) = sync_channel(2 * QUEUE);
         let shares = Arc::new(Mutex::new(Shares::new("access_log", QUEUE)));
         let released = Arc::clone(&shares);
         let writer = std::thread::Builder::new()
             .name("access-log".into())
-            .spawn(move || write_lines(&receiver, &released, output, sink.as_deref(), &dropped))
+            .spawn(move || write_lines(&receiver, &released, output, &config, &dropped))
             .map_err(AccessLogError::Spawn)?;
         Ok(Some(AccessLog {
             queue: Mutex::new(Some(sender)),
@@ -187,7 +187,7 @@ fn write_lines(
     queue: &Receiver<Queued>,
     shares: &Mutex<Shares>,
     mut output: Output,
-    sink: Option<&dyn AccessLogSink>,
+    config: &AccessLogConfig,
     dropped: &Counter,
 ) {
     let mut text = Vec::new();
@@ -205,9 +205,11 @@ fn write_lines(
         lock(shares).release(&namespace);
         text.clear();
         for line in &lines {
-            line.write(&mut text);
+            let server = config.servers.as_ref().zip(line.endpoint);
+            let server = server.and_then(|(servers, endpoint)| servers.name(&line.names.route, endpoint));
+            line.write(server.as_deref(), &mut text);
         }
-        if let Some(sink) = sink {
+        if let Some(sink) = &config.sink {
             sink.send(&text);
         }
         match output.write(&text) {

@@ -91,6 +91,8 @@ pub enum CloseReason {
     ClientPortConflict,
     /// A Rebalance closed the connection, so that its client reconnects to another endpoint.
     Rebalanced,
+    /// The listener redirects to HTTPS, and has passed the connection to the responder.
+    Redirected,
 }
 
 impl CloseReason {
@@ -138,6 +140,7 @@ impl CloseReason {
         CloseReason::Banned,
         CloseReason::ClientPortConflict,
         CloseReason::Rebalanced,
+        CloseReason::Redirected,
     ];
 
     /// The name in metrics and logs.
@@ -185,6 +188,7 @@ impl CloseReason {
             CloseReason::Banned => "banned",
             CloseReason::ClientPortConflict => "client_port_conflict",
             CloseReason::Rebalanced => "rebalanced",
+            CloseReason::Redirected => "redirected",
         }
     }
 

@@ -42,7 +42,7 @@ mod tracer;
 mod traffic;
 mod watch;
 
-pub use crate::access_log::config::{AccessLogConfig, AccessLogLimits, AccessLogSink, AccessLogTarget};
+pub use crate::access_log::config::{AccessLogConfig, AccessLogLimits, AccessLogSink, AccessLogTarget, ServerNames};
 pub use crate::access_log::line::{Closing, Line, TlsInfo};
 pub use crate::access_log::{AccessLogError, Batch};
 pub use crate::close_reason::CloseReason;

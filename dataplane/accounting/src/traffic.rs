@@ -117,7 +117,7 @@ impl TrafficRegistry {
     }
 
     pub(crate) fn closed_sessions(&self, node: NodeId, query: &ClosedQuery) -> Vec<ClosedSession> {
-        query.page(self.closed.snapshot(node))
+        query.page(self.closed.snapshot(node, query.at_eviction))
     }
 
     /// The series that the counters of a listener and route, or of one of its endpoints, are added to.

@@ -45,6 +45,7 @@ use std::sync::{Arc, Condvar};
 
 use arc_swap::ArcSwapOption;
 use guideway_accounting::Tracer;
+use guideway_plan::Explanation;
 use guideway_plan::NodeId;
 use guideway_plan::ban::BanTable;
 use guideway_plan::lease::WriterLeases;
@@ -142,7 +143,7 @@ pub(crate) struct Engine {
     /// The floating addresses that have left the node since the last tick.
     pub(crate) lost_addresses: BTreeSet<IpAddr>,
     /// As of the last tick.
-    pub(crate) problems: BTreeMap<HostProblem, String>,
+    pub(crate) problems: BTreeMap<HostProblem, Explanation>,
     /// Read by the proxy's workers without the lock.
     pub(crate) proxy_sources: Arc<ArcSwapOption<ProxySources>>,
     pub(crate) tracer: Option<Arc<Tracer>>,
@@ -241,6 +242,7 @@ impl Engine {
         inputs.tickles.forget_resets(&moved);
         if let Some(running) = self.running.as_mut().filter(|_| !moved.is_empty()) {
             running.flows.takeovers.restart(&moved, now());
+            running.flows.addresses_changed = now();
         }
         self.lost_addresses.extend(moved);
         self.lost_addresses.retain(|address| !cluster.held.contains(address));

@@ -9,13 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use guideway_accounting::Tracer;
+use guideway_plan::Explanation;
 use guideway_plan::ban::BanTable;
 use guideway_plan::diagnosis::{Finding, Subject};
 use guideway_plan::lease::WriterLeases;
@@ -49,10 +50,12 @@ struct Shared {
     connections: SharedList,
     sessions: AtomicU64,
     is_idle: AtomicBool,
+    /// When the program's lease was last renewed, or `i64::MAX` without a program.
+    renewed: AtomicI64,
     /// A copy of [`Engine::scanned_generation`], written under the engine's lock.
     scanned: AtomicU64,
     /// A copy of the engine's, which can be read while the program is being loaded.
-    problems: Mutex<BTreeMap<HostProblem, String>>,
+    problems: Mutex<BTreeMap<HostProblem, Explanation>>,
     is_stopping: Mutex<bool>,
     stopped: Condvar,
     /// Becomes readable at the same time, for the thread that polls.
@@ -89,6 +92,7 @@ impl Forwarder {
             engine: Mutex::new(engine),
             sessions: AtomicU64::new(0),
             is_idle: AtomicBool::new(false),
+            renewed: AtomicI64::new(i64::MAX),
             scanned: AtomicU64::new(u64::MAX),
             problems: Mutex::default(),
             is_stopping: Mutex::new(false),
@@ -378,7 +382,7 @@ impl Forwarder {
     }
 
     /// The faults of the host, each with its effect and remedy. Does not block.
-    pub fn host_problems(&self) -> BTreeMap<HostProblem, String> {
+    pub fn host_problems(&self) -> BTreeMap<HostProblem, Explanation> {
         self.shared
             .problems
             .lock()

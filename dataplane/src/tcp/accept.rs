@@ -74,6 +74,16 @@ impl Sessions {
             permit,
         } = match choice {
             Ok(first) => first,
+            Err(CloseReason::NoRoute)
+                if listener_state.settings.redirects_to_https
+                    && let Some(redirector) = self.shared.redirector.load_full() =>
+            {
+                (self.stats).close(&session, None, CloseReason::Redirected, Sockets::of_client(&socket));
+                let timeout = listener_state.settings.handshake_timeout;
+                redirector.0(socket, timeout.unwrap_or(self.shared.timeouts.handshake));
+                self.release_capacity();
+                return None;
+            }
             Err(reason) => {
                 let refusal = listener_state.refusal(reason, &self.shared);
                 self.reject(&session, socket, reason, refusal);

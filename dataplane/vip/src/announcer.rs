@@ -43,6 +43,8 @@ pub struct Config {
     pub port: u16,
     /// The time between heartbeats; the same on every node.
     pub interval: Duration,
+    /// Whether the node may add or renew addresses now. It must not block.
+    pub may_lease: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
 /// The desired addresses and the cluster's membership.
@@ -217,9 +219,10 @@ impl Announcer {
             shared: Arc::clone(&shared),
             threads: Vec::new(),
         };
+        let may_lease = Arc::clone(&config.may_lease);
         let heartbeats = heartbeats::Heartbeats::new(config, Arc::clone(&shared), Metrics::register(), inherited);
         announcer.spawn("vip-heartbeats", move || heartbeats.run(&publish))?;
-        announcer.spawn("vip-leases", move || leases::run(&shared))?;
+        announcer.spawn("vip-leases", move || leases::run(&shared, may_lease))?;
         Ok(announcer)
     }
 

@@ -1,6 +1,7 @@
 //! The views of a real announcer, in a network namespace of its own. Needs root and `ip`.
 
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ const NODE: NodeId = NodeId(1);
 struct Node {
     announcer: Announcer,
     view: Arc<(Mutex<View>, Condvar)>,
+    may_lease: Arc<AtomicBool>,
     _namespaces: [Namespace; 2],
 }
 
@@ -27,11 +29,16 @@ impl Node {
         let [own, other] = [Namespace::new(), Namespace::new()];
         own.link("eth0", &other, "eth0");
         own.ip("addr add 198.18.0.1/24 dev eth0");
+        let may_lease = Arc::new(AtomicBool::new(true));
         let config = Config {
             identity: (NODE, Incarnation(1)),
             key: HeartbeatKey::new(b"secret"),
             port: 7446,
             interval: Duration::from_millis(100),
+            may_lease: {
+                let may_lease = Arc::clone(&may_lease);
+                Arc::new(move || may_lease.load(Ordering::Relaxed))
+            },
         };
         let view = Arc::<(Mutex<View>, Condvar)>::default();
         let shared = Arc::clone(&view);
@@ -42,6 +49,7 @@ impl Node {
         Node {
             announcer: own.within(|| Announcer::start(config, publish).expect("it starts")),
             view,
+            may_lease,
             _namespaces: [own, other],
         }
     }
@@ -114,4 +122,15 @@ fn a_node_that_is_not_ready_reports_its_problems_and_the_addresses_that_it_holds
     let problem = view.reports[&elsewhere].problem.as_ref();
     assert_eq!(problem.map(|problem| problem.kind), Some(ProblemKind::NoInterface));
     assert!(holds(&view, held), "{view:?}");
+}
+
+#[test]
+fn an_address_is_added_only_while_the_node_allows_it() {
+    let (node, address) = (Node::start(), host(100));
+    node.may_lease.store(false, Ordering::Relaxed);
+    node.configure(Announce::Bgp, &[(address, Listening::Yes)]);
+    let view = node.wait_for(|view| view.reports.contains_key(&address));
+    assert!(!holds(&view, address), "{view:?}");
+    node.may_lease.store(true, Ordering::Relaxed);
+    node.wait_for(|view| holds(view, address));
 }

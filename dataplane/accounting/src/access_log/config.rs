@@ -1,6 +1,7 @@
 //! Access log settings.
 
 use std::fmt::Debug;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -17,6 +18,14 @@ pub struct AccessLogConfig {
     pub open_lines: bool,
     /// Receives every line too, even if `target` is [`AccessLogTarget::Off`].
     pub sink: Option<Arc<dyn AccessLogSink>>,
+    /// Gives the lines their field `server`.
+    pub servers: Option<Arc<dyn ServerNames>>,
+}
+
+/// Knows the names of servers.
+pub trait ServerNames: Debug + Send + Sync {
+    /// The name of an endpoint of the route `namespace/name`. It runs on the writer thread.
+    fn name(&self, route: &str, endpoint: SocketAddr) -> Option<String>;
 }
 
 /// A further destination of the access log, such as syslog.

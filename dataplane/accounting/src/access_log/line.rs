@@ -89,6 +89,8 @@ struct Json<'a> {
     local: SocketAddr,
     source: Option<SocketAddr>,
     endpoint: Option<SocketAddr>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    server: Option<&'a str>,
     tries: u8,
     /// errno of the last attempt that failed.
     connect_errno: Option<u16>,
@@ -142,7 +144,7 @@ struct JsonClosing {
 
 impl Line {
     /// Appends the line and its line feed.
-    pub(crate) fn write(&self, text: &mut Vec<u8>) {
+    pub(crate) fn write(&self, server: Option<&str>, text: &mut Vec<u8>) {
         let json = Json {
             time: self.time,
             event: if self.closing.is_some() { "close" } else { "open" },
@@ -157,6 +159,7 @@ impl Line {
             local: self.local,
             source: self.source,
             endpoint: self.endpoint,
+            server,
             tries: self.tries,
             connect_errno: self.connect_errno,
             hello: self.hello.as_ref().map(|hello| JsonHello {
@@ -261,7 +264,7 @@ mod tests {
             }),
         };
         let mut text = Vec::new();
-        line.write(&mut text);
+        line.write(None, &mut text);
         let expected = concat!(
             r#"{"time":"2023-11-14T22:13:20.007Z","event":"close","protocol":"tcp","listener":"shop/edge/pg","route":"shop/postgres","#,
             r#""client":"[2001:db8::1]:40000","peer":"192.0.2.9:1024","local":"192.0.2.1:5432","source":null,"endpoint":"198.51.100.7:5432","#,

@@ -4,7 +4,7 @@
 //! records loses some first, and in it the listeners and routes with the most lose their oldest. So a flood on one route
 //! does not evict the records of another.
 
-use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -101,6 +101,8 @@ type Queue = VecDeque<(u64, ClosedRecord)>;
 struct Queues {
     /// No queue is empty.
     by_owner: BTreeMap<Owner, Queue>,
+    /// The queues that have lost records.
+    shortened: BTreeSet<Owner>,
     len: usize,
 }
 
@@ -209,11 +211,21 @@ impl ClosedLog {
         }
     }
 
-    /// Every record, in no order. Only the copy is made under the lock, because workers wait for it.
-    pub(super) fn snapshot(&self, node: NodeId) -> impl Iterator<Item = ClosedSession> + use<> {
-        let copies: Vec<Queues> = self.classes.iter().map(|class| lock(class).clone()).collect();
-        let queues = copies.into_iter().flat_map(|copy| copy.by_owner);
-        queues.flat_map(move |(owner, queue)| {
+    /// Every record in no order, or with `at_eviction` the oldest of each queue that has lost some. Only the copy is made under
+    /// the lock, because workers wait for it.
+    pub(super) fn snapshot(&self, node: NodeId, at_eviction: bool) -> impl Iterator<Item = ClosedSession> + use<> {
+        let mut queues: Vec<(Owner, Queue)> = Vec::new();
+        for class in &self.classes {
+            let class = lock(class);
+            for (owner, queue) in &class.by_owner {
+                if !at_eviction {
+                    queues.push((owner.clone(), queue.clone()));
+                } else if class.shortened.contains(owner) {
+                    queues.push((owner.clone(), queue.iter().take(1).cloned().collect()));
+                }
+            }
+        }
+        queues.into_iter().flat_map(move |(owner, queue)| {
             let records = queue.into_iter();
             records.map(move |(serial, record)| record.into_session(&owner, node, serial))
         })
@@ -222,6 +234,7 @@ impl ClosedLog {
 
 impl Queues {
     fn evict(&mut self) {
+        let lengths: Vec<usize> = self.by_owner.values().map(VecDeque::len).collect();
         let mut by_namespace: BTreeMap<&str, Vec<&mut Queue>> = BTreeMap::new();
         for ((listener, route), queue) in &mut self.by_owner {
             by_namespace.entry(charged(listener, route)).or_default().push(queue);
@@ -237,6 +250,13 @@ impl Queues {
             let after = records(&namespaces[index]);
             self.len -= before - after;
             largest.push((after, index));
+        }
+        for ((owner, queue), before) in self.by_owner.iter().zip(lengths) {
+            if queue.is_empty() {
+                self.shortened.remove(owner);
+            } else if queue.len() < before {
+                self.shortened.insert(owner.clone());
+            }
         }
         self.by_owner.retain(|_, queue| !queue.is_empty());
     }

@@ -16,6 +16,7 @@ pub(super) fn outcome(reason: CloseReason, protocol: Protocol) -> Outcome {
         | CloseReason::NodeShutdown
         | CloseReason::Drained
         | CloseReason::Rebalanced
+        | CloseReason::Redirected
         | CloseReason::Killed => Outcome::Normal,
         CloseReason::IdleTimeout if protocol == Protocol::Udp => Outcome::Normal,
         CloseReason::IdleTimeout

@@ -56,6 +56,7 @@ fn close(registry: &TrafficRegistry, route: &str, reason: CloseReason, count: us
 
 fn closed(registry: &TrafficRegistry, field: ClosedField) -> Vec<ClosedSession> {
     let query = ClosedQuery {
+        at_eviction: false,
         tests: vec![(field, true)],
         before: None,
         limit: usize::MAX,

@@ -54,6 +54,8 @@ pub(super) enum Evidence {
 pub(crate) struct EndpointProbes {
     nat: BTreeMap<ProbeKey, SourceProbe>,
     next_round: i64,
+    /// Where the last round reached [`AT_ONCE`]. The next begins there, so that silent endpoints keep no other waiting.
+    resume_at: Option<ProbeKey>,
     /// Whether a probe has no result yet.
     has_pending: bool,
     /// Whether a probe has got another result since [`EndpointProbes::take_news`].
@@ -160,7 +162,16 @@ impl EndpointProbes {
         let (choice, nodes) = (Arc::clone(&program.sources), answering_nodes(inputs));
         let limit = if nodes > 1 { MISSES_PER_NODE * nodes } else { MISSES };
         let (mut before, mut sent) = (std::mem::take(&mut self.nat), 0);
-        for (key @ (endpoint, listener), is_required) in wanted_probes(inputs) {
+        let mut wanted = wanted_probes(inputs);
+        let waiting = self
+            .resume_at
+            .take()
+            .map(|key| wanted.split_off(&key))
+            .unwrap_or_default();
+        for (key @ (endpoint, listener), is_required) in waiting.into_iter().chain(wanted) {
+            if sent == AT_ONCE {
+                self.resume_at.get_or_insert(key);
+            }
             let held = listener
                 .filter(|address| inputs.cluster.held.contains(address) && !inputs.cluster.unrouted.contains(address));
             let sources = if listener.is_some() {

@@ -33,6 +33,8 @@ pub(crate) struct FlowTable {
     tracked: Vec<Tracked>,
     /// Older flows may have been lost with an earlier table.
     created: i64,
+    /// When the node last got or gave up a floating address.
+    pub(super) addresses_changed: i64,
     carried: u64,
     /// The slots in use, as of the last sweep.
     occupied: u32,
@@ -56,6 +58,7 @@ impl FlowTable {
         FlowTable {
             tracked: Tracked::table(slots),
             created: super::now(),
+            addresses_changed: 0,
             carried: 0,
             occupied: 0,
             needs_full_sweep: true,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
+use std::sync::PoisonError;
 
 use guideway_plan::resource::ForwardingMode;
 
@@ -31,8 +32,9 @@ impl Inputs {
     /// The ports of a listener's address that this node allocates: all if it is the only holder, and else its share.
     pub(super) fn nat_ports(&self, address: IpAddr) -> Option<PortSpan> {
         let services = self.services.as_ref().filter(|_| self.is_listener_source(address))?;
-        let ports = services.ports(address).chain([self.config.port..=self.config.port]);
-        let all = longest_gap(ports.collect());
+        let taken = || services.ports(address).chain([self.config.port..=self.config.port]);
+        let mut known = services.free_ports.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = *known.entry(address).or_insert_with(|| longest_gap(taken().collect()));
         let (rank, members) = if self.is_sole_holder(address) {
             (0, 1)
         } else {

@@ -5,7 +5,7 @@ mod flow_settings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use guideway_accounting::handover::SessionLabels;
 use guideway_plan::diagnosis::Subject;
@@ -23,7 +23,7 @@ use super::Inputs;
 use super::affinity::AffinityPools;
 use super::namespace_shares::HopShares;
 use super::transparent::TransparentRoute;
-use crate::abi::{MAX_TABLES, Tuple};
+use crate::abi::{MAX_TABLES, PortSpan, Tuple};
 use crate::kernel::MAX_PORTS;
 use crate::support;
 
@@ -75,6 +75,8 @@ pub(crate) struct Services {
     /// For each affinity scope, the servers that keep their clients. Entries outlive a change of mode, for the sake of their pins.
     sticky: BTreeMap<u32, BTreeSet<IpAddr>>,
     pub(super) affinity_pools: AffinityPools,
+    /// For each address, the ports that its listeners leave for NAT. Every service of the address asks, so they are found once.
+    pub(super) free_ports: Mutex<BTreeMap<IpAddr, PortSpan>>,
 }
 
 /// Identifies a service in mode Auto: by its socket, and by its pool too if it starts in the proxy.
@@ -249,6 +251,7 @@ impl Services {
             transparent: Vec::new(),
             sticky: BTreeMap::new(),
             affinity_pools: AffinityPools::default(),
+            free_ports: Mutex::default(),
         };
         let routes = plan.listeners.iter().flat_map(|listener| attachments(listener));
         let routes = routes.filter_map(|attachment| attachment.route);

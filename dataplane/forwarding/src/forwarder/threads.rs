@@ -15,8 +15,9 @@ use guideway_netlink::Monitor;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::time::{ClockId, clock_gettime};
 
-use super::Shared;
+use super::{Forwarder, Shared};
 use crate::engine::{Engine, Sweep, now};
+use crate::lifetime::SECOND;
 use crate::session::Observer;
 
 /// The interval of the probes between nodes, which peers expect. The sweep shares their wake-up.
@@ -29,6 +30,16 @@ const EVENT_INTERVAL: Duration = Duration::from_millis(10);
 /// Without a program, host problems and expired traces are looked at this often.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const SURVEY_INTERVAL: Duration = Duration::from_secs(2);
+/// Without a renewal for this long, the program is about to take the process for dead (`ABANDONED_NS` in `bpf/fast_path.h`).
+const STALL: i64 = 10 * SECOND;
+
+impl Forwarder {
+    /// Whether the program may be passing all packets to the host, as after a long pause of the process. The host would reset the
+    /// forwarded connections of any address that the node adds meanwhile. Does not block.
+    pub fn is_stalled(&self) -> bool {
+        now().saturating_sub(self.shared.renewed.load(Ordering::Acquire)) > STALL
+    }
+}
 
 impl Shared {
     /// Waits for so long, and returns whether to go on.
@@ -116,7 +127,10 @@ impl Shared {
 
     fn tick(&self) {
         let mut engine = self.engine();
+        let began = now();
         engine.tick();
+        let renewed = if engine.running.is_some() { began } else { i64::MAX };
+        self.renewed.store(renewed, Ordering::Release);
         (self.problems.lock().unwrap_or_else(PoisonError::into_inner)).clone_from(&engine.problems);
         let stale =
             (engine.running.as_mut()).map(|running| std::mem::take(&mut running.flows.handovers.stale_conntrack));

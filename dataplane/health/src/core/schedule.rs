@@ -7,7 +7,7 @@
 //! Each endpoint has at most one probe in flight. At the concurrency limit the namespaces share the slots fairly, and
 //! each one's due probes wait in deadline order. A probe is cancelled when its target is removed, or another takes its slot.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -24,6 +24,8 @@ const JITTER_DIVISOR: u32 = 10;
 #[derive(Debug)]
 pub struct Schedule {
     targets: BTreeMap<CheckTarget, Target>,
+    /// The targets that are down, which are listed after every change of a status.
+    down: BTreeSet<CheckTarget>,
     slots: Slots,
     random: Random,
     last_probe_id: u64,
@@ -88,6 +90,7 @@ impl Schedule {
     pub fn new(seed: u64, max_in_flight: usize) -> Schedule {
         Schedule {
             targets: BTreeMap::new(),
+            down: BTreeSet::new(),
             slots: Slots::new(max_in_flight.max(1)),
             random: Random::new(seed),
             last_probe_id: 0,
@@ -127,6 +130,7 @@ impl Schedule {
             self.slots.enqueue(&target.namespace, due, watched);
             true
         });
+        self.down.retain(|watched| self.targets.contains_key(watched));
         for (watched, namespace) in wanted {
             if !self.targets.contains_key(watched) {
                 // A long retry interval must not delay the first probe.
@@ -215,6 +219,11 @@ impl Schedule {
             }
             Found::Nothing(_) => false,
         };
+        if changed && target.machine.status() == LocalStatus::Down {
+            self.down.insert(watched.clone());
+        } else if changed {
+            self.down.remove(watched);
+        }
         let interval = match result {
             Found::Unreachable(_) => target.machine.unreachable_interval(&watched.check),
             Found::Passed | Found::Failed(_) | Found::Nothing(_) => target.machine.interval(&watched.check),
@@ -284,12 +293,8 @@ impl Schedule {
 
     /// The endpoints that are down on this node, with the reasons.
     pub fn down(&self) -> BTreeMap<CheckTarget, LocalHealth> {
-        let down = self
-            .targets
-            .iter()
-            .filter(|(_, target)| target.machine.status() == LocalStatus::Down);
-        down.filter_map(|(watched, _)| Some((watched.clone(), self.local_health(watched)?)))
-            .collect()
+        let health = |watched: &CheckTarget| Some((watched.clone(), self.local_health(watched)?));
+        self.down.iter().filter_map(health).collect()
     }
 
     /// Endpoints that are checked.

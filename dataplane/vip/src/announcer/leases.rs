@@ -17,8 +17,8 @@ const RETRY: Duration = Duration::from_secs(5);
 /// Most neighbours of one interface that are offered as witnesses.
 const WITNESSES: usize = 16;
 
-#[derive(Default)]
 struct Leases {
+    may_lease: Arc<dyn Fn() -> bool + Send + Sync>,
     netlink: Option<Netlink>,
     kernel: Kernel,
     /// The interfaces that pools name.
@@ -28,10 +28,14 @@ struct Leases {
     due: BTreeSet<Lease>,
 }
 
-pub(super) fn run(shared: &Shared) {
+pub(super) fn run(shared: &Shared, may_lease: Arc<dyn Fn() -> bool + Send + Sync>) {
     let mut leases = Leases {
+        may_lease,
+        netlink: None,
         kernel: Kernel::clone(&shared.mailbox().kernel),
-        ..Leases::default()
+        named: BTreeSet::new(),
+        failed_at: BTreeMap::new(),
+        due: BTreeSet::new(),
     };
     let mut next_round = Instant::now();
     loop {
@@ -91,6 +95,7 @@ impl Leases {
             && self.may_touch(lease.1)
             && !self.failed_at.contains_key(&lease.1)
             && until.is_some_and(|until| Instant::now() < until)
+            && (self.may_lease)()
     }
 
     fn may_touch(&self, address: IpAddr) -> bool {

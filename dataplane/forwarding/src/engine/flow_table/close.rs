@@ -115,7 +115,7 @@ impl FlowTable {
         }
         let service = self.handovers.service(inputs, flow);
         self.handovers.update_permits(inputs, flow, None, false);
-        let failure = failure(flow, reason, &self.lost_endpoints);
+        let failure = failure(flow, reason, &self.lost_endpoints, self.addresses_changed);
         if let Some(failure) = failure {
             let event = if flow.has(flag::REDISPATCHED) {
                 Event::Redispatched
@@ -129,6 +129,8 @@ impl FlowTable {
         if has_failed {
             self.report(slot, flow, service, Event::Opened);
         }
+        let accounted = Tracked::of(&mut self.tracked, slot).accounted[FROM_CLIENT];
+        (self.orphans).note_bytes(slot, flow, flow.bytes[FROM_CLIENT].saturating_sub(accounted));
         let reason = program.close_reason(slot, flow, reason);
         let reason = self.orphans.close_reason(slot, flow, reason);
         let duration = self.orphans.duration(slot, flow).or(lifetime::duration(flow, reason));
@@ -145,12 +147,13 @@ impl FlowTable {
 }
 
 /// How the endpoint failed, if it did. With DirectReturn only a retransmitted SYN shows that.
-fn failure(flow: &Flow, reason: Reason, lost: &BTreeSet<SocketAddr>) -> Option<Failure> {
+fn failure(flow: &Flow, reason: Reason, lost: &BTreeSet<SocketAddr>, addresses_changed: i64) -> Option<Failure> {
     if flow.has(flag::INCONCLUSIVE) && !flow.has(flag::REFUSED) {
         return None;
     }
-    // Otherwise the answer may have passed a node that is lost.
-    let is_silent = flow.term == 0 && !flow.has(flag::KNOWN[FROM_ENDPOINT] | flag::UNVERIFIED_ACK);
+    // After a move, the answer or the client's next SYN may have passed a node that this one does not hear.
+    let has_moved = flow.term > 0 || flow.created < addresses_changed;
+    let is_silent = !has_moved && !flow.has(flag::KNOWN[FROM_ENDPOINT] | flag::UNVERIFIED_ACK);
     let is_refused_datagram = !flow.is_tcp() && flow.has(flag::REFUSED) && flow.packets[FROM_ENDPOINT] == 0;
     let is_unanswered =
         reason == Reason::ConnectFailed && flow.mapping.mode == mode::NAT && (is_silent || flow.has(flag::REFUSED));
@@ -162,4 +165,21 @@ fn failure(flow: &Flow, reason: Reason, lost: &BTreeSet<SocketAddr>) -> Option<F
         Failure::TimedOut
     };
     (flow.has(flag::REDISPATCHED) || is_unanswered || is_refused_datagram).then_some(kind)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silence_is_no_failure_of_the_endpoint_if_an_address_has_moved_meanwhile() {
+        let mut flow = Flow {
+            flags: flag::HALF_OPEN,
+            created: 5,
+            ..Flow::default()
+        };
+        (flow.mapping.mode, flow.mapping.client.protocol) = (mode::NAT, crate::abi::TCP);
+        let failure = |changed| failure(&flow, Reason::ConnectFailed, &BTreeSet::new(), changed);
+        assert_eq!([failure(4), failure(6)], [Some(Failure::TimedOut), None]);
+    }
 }

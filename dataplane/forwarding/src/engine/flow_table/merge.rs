@@ -107,6 +107,11 @@ impl FlowTable {
             // For a flow that it has, the program only copies the offsets.
             operations.push(Operation::with(Code::Install, 0, remote.mapping));
         }
+        (self.orphans).note_bytes(
+            slot,
+            remote,
+            remote.bytes[FROM_CLIENT].saturating_sub(own.bytes[FROM_CLIENT]),
+        );
         let mut added = remote.flags & SHARED | flag::CHANGED | merge_counters(cell, tracked, own, remote);
         if remote.has(flag::EXPIRED) && own.seen > remote.seen + LATER {
             // Taking the flow over announces it again. A FIN that only the other node has seen still counts.

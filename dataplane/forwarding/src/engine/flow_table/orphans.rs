@@ -18,6 +18,8 @@ use crate::session::{Event, Reason};
 const INTERVAL: i64 = SECOND;
 /// The second is for a client whose TIME-WAIT the first has ended, or for a loss.
 const PROBES: u8 = 2;
+/// The pauses double, so the last repeat comes after half a minute.
+const REPEATS: u8 = 5;
 /// With DirectReturn the endpoint's reset passes no node, and the client may ignore it (RFC 1337). A last probe follows its TIME-WAIT.
 const AFTER_TIME_WAIT: i64 = 65 * SECOND;
 /// The time for replies to move from a lost node to another, which must see the endpoint's reset.
@@ -30,6 +32,8 @@ const AT_ONCE: usize = 512;
 pub(in crate::engine) struct Orphans {
     by_slot: BTreeMap<u32, Orphan>,
     queue: BTreeSet<(i64, u32)>,
+    /// The IDs of the flows whose client's count last grew by one. That is the FIN, if only a lost node saw it.
+    single_bytes: BTreeMap<u32, u64>,
 }
 
 struct Orphan {
@@ -43,6 +47,10 @@ struct Orphan {
     due: i64,
     /// Whether its previous carrier is alive, and so has logged the end if there was one.
     is_carrier_alive: bool,
+    /// The probes that were repeated because nothing has answered. The answers may have gone to a node that is paused or cut off.
+    repeats: u8,
+    /// Whether this node knew only its SYN, and so has no counts for it.
+    is_unreported: bool,
 }
 
 impl Orphan {
@@ -50,6 +58,10 @@ impl Orphan {
     fn was_in_time_wait(&self, flow: &Flow) -> bool {
         let has_answered = flow.packets[FROM_CLIENT] > self.packets[FROM_CLIENT] + 1;
         self.probes > 1 && (has_answered || flow.has(flag::FIN[FROM_CLIENT]))
+    }
+
+    fn is_unanswered(&self, flow: &Flow) -> bool {
+        self.id == flow.mapping.id && self.packets == flow.packets
     }
 
     /// Whether the flow has carried no more than the answers to the probes.
@@ -104,11 +116,27 @@ impl Orphans {
             probed: now,
             due: now + INTERVAL,
             is_carrier_alive,
+            repeats: 0,
+            is_unreported: flow.has(flag::HALF_OPEN)
+                || !flow.has(flag::KNOWN[FROM_ENDPOINT]) && flow.mapping.mode == mode::NAT,
         };
         if let Some(earlier) = self.by_slot.insert(slot, orphan) {
             self.queue.remove(&(earlier.due, slot));
         }
         self.queue.insert((now + INTERVAL, slot));
+    }
+
+    /// Notes that the client's count of a flow has grown.
+    pub(super) fn note_bytes(&mut self, slot: u32, flow: &Flow, bytes: u64) {
+        match bytes {
+            0 => {}
+            1 => drop(self.single_bytes.insert(slot, flow.mapping.id)),
+            _ => drop(self.single_bytes.remove(&slot)),
+        }
+    }
+
+    fn has_counted_fin(&self, slot: u32, flow: &Flow) -> bool {
+        self.single_bytes.get(&slot) == Some(&flow.mapping.id) && !flow.has(flag::FIN[FROM_CLIENT])
     }
 
     pub(in crate::engine) fn probe(&mut self, program: &mut Program, inputs: &Inputs) {
@@ -121,6 +149,14 @@ impl Orphans {
             let flow = program.kernel.slots.get(slot).map(|cell| cell.read());
             let flow = flow.filter(|flow| is_open(flow) && flow.carrier == number(inputs.config.node));
             match (self.by_slot.get_mut(&slot), flow) {
+                (Some(orphan), Some(flow))
+                    if orphan.probes > 0 && orphan.is_unanswered(&flow) && orphan.repeats < REPEATS =>
+                {
+                    program.probe_client(&flow);
+                    orphan.repeats += 1;
+                    (orphan.probed, orphan.due) = (now, now + (INTERVAL << orphan.repeats));
+                    self.queue.insert((orphan.due, slot));
+                }
                 (Some(orphan), Some(flow)) if orphan.is_silent(&flow) && orphan.probes < probes(&flow) => {
                     orphan.probes += 1;
                     program.probe_client(&flow);
@@ -138,10 +174,11 @@ impl Orphans {
             .filter(|orphan| orphan.probes > 0 && now() < orphan.probed + 2 * INTERVAL && orphan.is_silent(flow))
     }
 
-    /// A session that had ended on a node that is only cut off from this one has been logged there.
+    /// A session that had ended on a node that is only cut off from this one has been logged there. One without counts would be
+    /// logged with false ones.
     pub(super) fn last_event(&self, slot: u32, flow: &Flow, reason: Reason) -> Event {
         match self.probed_and_silent(slot, flow) {
-            Some(orphan) if orphan.is_carrier_alive => Event::Released,
+            Some(orphan) if orphan.is_carrier_alive || orphan.is_unreported => Event::Released,
             Some(_) | None => Event::Closed(reason),
         }
     }
@@ -163,7 +200,11 @@ impl Orphans {
         let orphan = self.probed_and_silent(slot, flow);
         match reason {
             Reason::BackendRst if orphan.is_some() => Reason::ClientFin,
-            Reason::ClientRst if orphan.is_some_and(|orphan| orphan.was_in_time_wait(flow)) => Reason::ClientFin,
+            Reason::ClientRst
+                if orphan.is_some_and(|orphan| orphan.was_in_time_wait(flow) || self.has_counted_fin(slot, flow)) =>
+            {
+                Reason::ClientFin
+            }
             Reason::ClientRst if orphan.is_some() && !flow.has(flag::HALF_OPEN) => Reason::BackendFin,
             _ => reason,
         }

@@ -24,6 +24,8 @@ const IDLE_INTERVAL: i64 = 60 * SECOND;
 const GRACE: i64 = SECOND / 10;
 /// A flow this young when its carrier is lost may not have reached every node.
 const YOUNG: i64 = 15 * SECOND;
+/// A carrier that has only just fallen silent may have reported nothing of a flow this young.
+const UNREPORTED_AGE: i64 = 3 * SECOND;
 
 const ACTIVE: u32 = flag::ACTIVE[FROM_CLIENT] | flag::ACTIVE[FROM_ENDPOINT];
 
@@ -333,7 +335,9 @@ impl FlowTable {
 
     fn take_over(&mut self, inputs: &Inputs, (slot, cell): (u32, &Slot), flow: &mut Flow, now: i64) {
         let has_restarted = inputs.has_just_restarted(flow.carrier, now);
-        let is_reported = inputs.has_answered_lately(flow.carrier, now) && !has_restarted;
+        // A short connection may have begun and ended since the carrier's last report.
+        let is_new = now < flow.created + UNREPORTED_AGE;
+        let is_reported = inputs.has_answered_lately(flow.carrier, now) && !has_restarted && !is_new;
         if may_end_unnoticed(flow) && (flow.has(flag::HALF_OPEN) || !is_reported) {
             let is_carrier_alive = inputs.is_heard(flow.carrier) && !has_restarted;
             self.orphans.add(slot, flow, now, is_carrier_alive);
@@ -409,6 +413,7 @@ impl FlowTable {
             .map(|direction| flow.bytes[direction].saturating_sub(tracked.accounted[direction]));
         tracked.accounted =
             [FROM_CLIENT, FROM_ENDPOINT].map(|direction| tracked.accounted[direction] + bytes[direction]);
+        self.orphans.note_bytes(slot, flow, bytes[FROM_CLIENT]);
         let is_open = is_carrier && !flow.has(flag::HALF_OPEN);
         if is_open && self.set_open(slot, true) {
             self.report(slot, flow, service, if is_new { Event::Opened } else { Event::Resumed });
