@@ -1,4 +1,6 @@
-//! Answers TLS-ALPN-01 and HTTP-01 challenges, and nothing else.
+//! Answers TLS-ALPN-01 and HTTP-01 challenges, and redirects HTTP requests to HTTPS.
+
+mod redirect;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -22,6 +24,8 @@ use rustls_pki_types::PrivatePkcs8KeyDer;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio_rustls::LazyConfigAcceptor;
+
+pub use self::redirect::redirect;
 
 const PROTOCOL: &[u8] = b"acme-tls/1";
 const PATH: &str = "/.well-known/acme-challenge/";
@@ -97,19 +101,29 @@ impl Responder {
     }
 
     async fn respond(&self, stream: TcpStream) -> hyper::Result<()> {
-        let service = service_fn(|request: Request<Incoming>| {
+        let answer = |request: &Request<Incoming>| {
             let token = request.uri().path().strip_prefix(PATH);
             let body = token.and_then(|token| self.bodies.get(token));
             let mut response = Response::new(Full::new(body.cloned().unwrap_or_default()));
             if body.is_none() {
                 *response.status_mut() = StatusCode::NOT_FOUND;
             }
-            std::future::ready(Ok::<_, Infallible>(response))
-        });
-        let mut server = hyper::server::conn::http1::Builder::new();
-        server.keep_alive(false).half_close(true).max_buf_size(REQUEST_BYTES);
-        server.serve_connection(TokioIo::new(stream), service).await
+            response
+        };
+        serve_once(stream, REQUEST_BYTES, answer).await
     }
+}
+
+/// Answers one request whose head has at most so many bytes, and closes the connection.
+async fn serve_once(
+    stream: TcpStream,
+    head_bytes: usize,
+    answer: impl Fn(&Request<Incoming>) -> Response<Full<Bytes>>,
+) -> hyper::Result<()> {
+    let service = service_fn(|request| std::future::ready(Ok::<_, Infallible>(answer(&request))));
+    let mut server = hyper::server::conn::http1::Builder::new();
+    server.keep_alive(false).half_close(true).max_buf_size(head_bytes);
+    server.serve_connection(TokioIo::new(stream), service).await
 }
 
 /// A self-signed certificate with the `acmeIdentifier` extension (RFC 8737, section 3).

@@ -15,6 +15,7 @@ mod quorum;
 mod routing;
 mod rules;
 mod server;
+mod server_names;
 mod single_writer;
 mod switch;
 mod syntax;
@@ -63,6 +64,7 @@ pub(crate) fn translate(report: &Report<'_>, source: &Source, output: &mut servi
             }
         }
     }
+    server_names::make_unambiguous(&mut output.services);
     untranslated::report(&context, (&imported, &failed));
     Ok(())
 }

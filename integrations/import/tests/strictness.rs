@@ -118,7 +118,10 @@ fn global_limits_resolvers_and_variables_carry_over() {
     let backend = spec(&import, "Backend", "db");
     assert_eq!(
         backend["endpoints"],
-        json!([{"ip": "10.0.0.1", "port": 1, "maxConnections": 5}, {"hostname": "db.example", "port": 1, "preferredFamily": "IPv4"}])
+        json!([
+            {"server": "a", "ip": "10.0.0.1", "port": 1, "maxConnections": 5},
+            {"server": "b", "hostname": "db.example", "port": 1, "preferredFamily": "IPv4"},
+        ])
     );
     let active = &backend["healthCheck"]["active"];
     assert_eq!([&active["connectTimeout"], &active["timeout"]], ["3s", "15s"]);

@@ -43,6 +43,8 @@ pub(crate) struct Directive {
 pub(crate) struct Proxy<'a> {
     pub(crate) section: &'a Section,
     pub(crate) directives: Vec<&'a Directive>,
+    /// The same, by their first word.
+    by_keyword: BTreeMap<&'a str, Vec<&'a Directive>>,
 }
 
 /// The words of a directive after its keyword.
@@ -94,9 +96,14 @@ impl Config {
         let parent = |section: &&'a Section| self.sections.get(section.defaults?);
         let chain: Vec<&Section> = std::iter::successors(Some(section), parent).collect();
         let directives = chain.into_iter().rev().flat_map(|section| &section.directives);
+        let mut by_keyword: BTreeMap<&str, Vec<&Directive>> = BTreeMap::new();
+        for directive in directives.clone() {
+            by_keyword.entry(&directive.words[0]).or_default().push(directive);
+        }
         Proxy {
             section,
             directives: directives.collect(),
+            by_keyword,
         }
     }
 
@@ -201,7 +208,7 @@ impl<'a> Proxy<'a> {
     pub(crate) fn all(&self, keyword: &str) -> Vec<Statement<'a>> {
         let keyword: Vec<&str> = keyword.split(' ').collect();
         let mut found = Vec::new();
-        for &directive in &self.directives {
+        for &directive in self.by_keyword.get(keyword[0]).into_iter().flatten() {
             if let Some((head, args)) = directive.words.split_at_checked(keyword.len())
                 && head.iter().map(String::as_str).eq(keyword.iter().copied())
             {
@@ -241,7 +248,7 @@ impl<'a> Proxy<'a> {
 
     /// Whether a directive has one of these keywords. None is marked as read.
     pub(crate) fn has(&self, keywords: &str) -> bool {
-        (self.directives.iter()).any(|directive| is_one_of(&directive.words[0], keywords))
+        self.by_keyword.keys().any(|keyword| is_one_of(keyword, keywords))
     }
 
     fn last_unless(&self, on: &str, off: &str) -> Option<Statement<'a>> {

@@ -85,6 +85,9 @@ impl<'a> Server<'a> {
             options.number("weight")?.unwrap_or(1)
         };
         endpoint.is_backup = options.is_on("backup");
+        if guideway_resources::is_server_name(name) && port != Port::Srv {
+            endpoint.fields["server"] = json!(name);
+        }
         let preferred = options
             .value("resolve-prefer")
             .filter(|_| options.get("resolvers").is_some());

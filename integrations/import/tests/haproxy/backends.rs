@@ -16,9 +16,9 @@ fn server_options_become_fields() {
         spec(&import, "Backend", "db"),
         json!({
             "endpoints": [
-                {"hostname": "db.lan", "port": 1},
-                {"ip": "2001:db8::1", "port": 5433, "backup": true},
-                {"ip": "10.0.0.3", "port": 5432, "weight": 0},
+                {"server": "a", "hostname": "db.lan", "port": 1},
+                {"server": "b", "ip": "2001:db8::1", "port": 5433, "backup": true},
+                {"server": "c", "ip": "10.0.0.3", "port": 5432, "weight": 0},
             ],
             "standby": {"mode": "All", "failback": "Close"},
             "healthCheck": {
@@ -188,7 +188,10 @@ fn tracking_servers_get_the_tracked_check() {
     let backend = spec(&import, "Backend", "db");
     assert_eq!(
         backend["endpoints"],
-        json!([{"ip": "10.0.0.1", "port": 1}, {"ip": "10.0.0.2", "port": 1, "healthCheck": {"ip": "10.0.0.9"}}])
+        json!([
+            {"server": "a", "ip": "10.0.0.1", "port": 1},
+            {"server": "b", "ip": "10.0.0.2", "port": 1, "healthCheck": {"ip": "10.0.0.9"}},
+        ])
     );
     let check = &backend["healthCheck"];
     let active = &check["active"];
@@ -218,4 +221,14 @@ fn a_table_that_is_only_stored_or_only_matched_gives_no_affinity() {
     assert!(!has_affinity("stick store-request src"));
     assert!(!has_affinity("stick match src"));
     assert!(has_affinity("stick match src\nstick store-request src"));
+}
+
+#[test]
+fn one_server_name_never_stands_for_two_machines() {
+    let import = complete(&listen(
+        "server a 10.0.0.1:1\nserver b 10.0.0.2:1\n\
+         listen web\nbind :80\nserver a 10.0.0.3:80\nserver b [2001:db8::2]:80",
+    ));
+    let names = |backend| [0, 1].map(|index| spec(&import, "Backend", backend)["endpoints"][index]["server"].clone());
+    assert_eq!([names("db"), names("web")], [["db-a", "b"], ["web-a", "b"]]);
 }

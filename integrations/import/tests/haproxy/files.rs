@@ -42,7 +42,7 @@ fn defaults_apply_and_the_rest_is_reported_by_line() {
     assert_eq!(
         spec(&import, "Backend", "main-db"),
         json!({
-            "endpoints": [{"ip": "10.0.0.1", "port": 5432, "weight": 3}],
+            "endpoints": [{"server": "a", "ip": "10.0.0.1", "port": 5432, "weight": 3}],
             "healthCheck": {"active": {"type": "TCP", "interval": "500ms", "retryInterval": "500ms", "timeout": "500ms", "initialState": "Down", "unhealthyThreshold": 2}, "panicThreshold": 0},
         })
     );
@@ -79,7 +79,7 @@ fn a_proxy_inherits_from_the_last_or_the_named_defaults() {
     assert_eq!(
         spec(&import, "Backend", "a"),
         json!({
-            "endpoints": [{"ip": "10.0.0.1", "port": 1}, {"ip": "10.0.0.2", "port": 1, "backup": true}],
+            "endpoints": [{"server": "a", "ip": "10.0.0.1", "port": 1}, {"server": "b", "ip": "10.0.0.2", "port": 1, "backup": true}],
             "standby": {"mode": "First"},
         })
     );

@@ -109,7 +109,7 @@ fn sni_map_and_use_server_become_routes() {
     assert_eq!(spec(&import, "TLSRoute", "rest-b")["hostnames"], json!(["b.example"]));
     assert_eq!(
         spec(&import, "Backend", "rest-b")["endpoints"],
-        json!([{"ip": "10.0.0.3", "port": 1}])
+        json!([{"server": "b", "ip": "10.0.0.3", "port": 1}])
     );
 }
 

@@ -52,6 +52,10 @@ fn sentinel_rules_become_quorums() {
         let expected = [1, 2].map(|number| {
             let quorum = json!({"backend": format!("votes{number}"), "minUp": 2});
             let mut endpoint = json!({"ip": format!("10.0.0.{number}"), "port": 1, "quorum": quorum});
+            // Both servers of the merged Backend are called `redis`.
+            if weight.is_none() {
+                endpoint["server"] = json!(format!("r{number}"));
+            }
             if let Some(weight) = weight {
                 endpoint["weight"] = json!(weight);
             }
@@ -96,7 +100,7 @@ fn stick_on_dst_becomes_a_single_writer() {
     let backend = spec(&import, "Backend", "db");
     assert_eq!(
         backend["endpoints"],
-        json!([{"ip": "10.0.0.2", "port": 1}, {"ip": "10.0.0.1", "port": 1, "backup": true}])
+        json!([{"server": "b", "ip": "10.0.0.2", "port": 1}, {"server": "a", "ip": "10.0.0.1", "port": 1, "backup": true}])
     );
     assert_eq!(
         (&backend["singleWriter"], &backend["standby"]),
