@@ -199,8 +199,8 @@ impl AuditLog {
     }
 
     /// Logs that this node has rolled back a revision that was not confirmed. `failure` says why that was not done in full.
-    pub async fn log_rollback(&self, revision: u64, index: u64, failure: Option<String>) {
-        self.log(Record::of_rollback(revision, index, failure)).await;
+    pub async fn log_rollback(&self, revision: u64, objects: &str, index: u64, failure: Option<String>) {
+        self.log(Record::of_rollback(revision, objects, index, failure)).await;
     }
 
     /// Logs a rejected request. If the queue stays full, the entry is dropped and counted.

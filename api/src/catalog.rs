@@ -78,6 +78,8 @@ pub(crate) enum Computed {
     EffectivePolicy,
     /// One entry of the list of problems.
     Problem,
+    /// The endpoints of one machine in a namespace.
+    Server,
     /// The configuration history.
     Revision,
     /// Restores an earlier revision.
@@ -176,7 +178,7 @@ const TRAFFIC_STATS: Resource = computed(
     &[],
 );
 
-const COMPUTED: [Resource; 29] = [
+const COMPUTED: [Resource; 30] = [
     Resource {
         group: "apiextensions.k8s.io",
         version: "v1",
@@ -249,6 +251,7 @@ const COMPUTED: [Resource; 29] = [
         &[],
     ),
     computed(Computed::Problem, "Problem", "problems", "problem", &[]),
+    computed(Computed::Server, "Server", "servers", "server", &[]),
     computed(Computed::Switchover, "Switchover", "switchovers", "switchover", &[]),
     computed(Computed::ChangeSet, "ChangeSet", "changesets", "changeset", &[]),
     Resource {
@@ -332,8 +335,18 @@ const WATCH_VERBS: &[Verb] = &[Verb::Get, Verb::List, Verb::Watch];
 const GROUP_VERBS: &[Verb] = &[Verb::List, Verb::Watch];
 const LIST_VERBS: &[Verb] = &[Verb::List];
 const REVIEW_VERBS: &[Verb] = &[Verb::Create];
-const SERVICE_VERBS: &[Verb] = &[Verb::Create, Verb::Delete, Verb::Get, Verb::List, Verb::Patch];
+const SERVICE_VERBS: &[Verb] = &[
+    Verb::Create,
+    Verb::Delete,
+    Verb::Get,
+    Verb::List,
+    Verb::Patch,
+    Verb::Watch,
+];
 const SESSION_VERBS: &[Verb] = &[Verb::Delete, Verb::DeleteCollection, Verb::Get, Verb::List, Verb::Watch];
+
+/// Verbs of the subresource `drain` of a Server.
+pub(crate) const DRAIN_VERBS: &[Verb] = &[Verb::Delete, Verb::Get, Verb::Update];
 
 /// Verbs of the `/status` subresource.
 pub(crate) const STATUS_VERBS: &[Verb] = &[Verb::Get, Verb::Patch, Verb::Update];
@@ -385,14 +398,14 @@ impl Resource {
     pub(crate) fn verbs(&self) -> &'static [Verb] {
         match self.source {
             Source::Stored(_) => STORED_VERBS,
-            Source::Computed(Computed::Event | Computed::Node | Computed::Pool | Computed::EndpointHealth) => {
-                WATCH_VERBS
-            }
+            Source::Computed(
+                Computed::Event | Computed::Node | Computed::Pool | Computed::EndpointHealth | Computed::Server,
+            ) => WATCH_VERBS,
             Source::Computed(Computed::Pin | Computed::CustomResourceDefinition) => READ_VERBS,
-            Source::Computed(Computed::SessionGroup) => GROUP_VERBS,
+            Source::Computed(Computed::SessionGroup | Computed::Problem) => GROUP_VERBS,
             Source::Computed(Computed::Certificate) => READ_VERBS,
             Source::Computed(Computed::TrafficStats | Computed::ClosedSession) => READ_VERBS,
-            Source::Computed(Computed::AuditRecord | Computed::Problem) => LIST_VERBS,
+            Source::Computed(Computed::AuditRecord) => LIST_VERBS,
             Source::Computed(Computed::ExposedService) => SERVICE_VERBS,
             Source::Computed(Computed::EffectivePolicy) => &[Verb::Get],
             Source::Computed(Computed::Revision) => READ_VERBS,
@@ -410,8 +423,26 @@ impl Resource {
         match self.source {
             Source::Computed(Computed::ExposedService | Computed::EffectivePolicy) => Resource::stored(Kind::Gateway),
             Source::Computed(Computed::Problem) => TRAFFIC_STATS,
+            Source::Computed(Computed::Server) => Resource {
+                plural: "pools",
+                ..*self
+            },
             Source::Computed(_) | Source::Stored(_) => *self,
         }
+    }
+
+    /// The verb whose permission a request needs. A change of a service is authorized for each object that it changes.
+    pub(crate) fn authorized_verb<'a>(&self, verb: &'a str) -> &'a str {
+        match (self.source, verb) {
+            (Source::Computed(Computed::ExposedService), "patch") => "get",
+            (Source::Computed(Computed::Problem), "watch") => "list",
+            _ => verb,
+        }
+    }
+
+    /// Whether it has the subresource `drain`.
+    pub(crate) fn has_drain(&self) -> bool {
+        self.source == Source::Computed(Computed::Server)
     }
 
     /// Whether a create is only a query, with no side effects.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::future::ready;
 
 use futures_util::future::BoxFuture;
+use guideway_plan::Explanation;
 use guideway_plan::NodeId;
 use guideway_plan::member::NodeView;
 use guideway_plan::trace::TraceQuery;
@@ -62,7 +63,7 @@ pub trait Cluster: Sessions + UserEvents + Probes + AuditLogs {
     fn readiness(&self) -> Vec<ReadinessCheck>;
 
     /// The reason and the message of a host problem that keeps a member from answering. The default knows none.
-    fn problem_of_silent_node(&self, _node: NodeId) -> Option<(String, String)> {
+    fn problem_of_silent_node(&self, _node: NodeId) -> Option<(&'static str, Explanation)> {
         None
     }
 

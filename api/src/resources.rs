@@ -22,6 +22,7 @@ mod reviews;
 mod revisions;
 mod rollbacks;
 mod rollouts;
+pub(crate) mod servers;
 mod sessions;
 mod switchovers;
 mod traffic_stats;

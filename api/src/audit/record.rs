@@ -83,7 +83,7 @@ impl Record {
     }
 
     /// The entry for the rollback of a revision that was not confirmed.
-    pub(super) fn of_rollback(revision: u64, index: u64, failure: Option<String>) -> Record {
+    pub(super) fn of_rollback(revision: u64, objects: &str, index: u64, failure: Option<String>) -> Record {
         let mut record = Record::default();
         record.entry.event = Some(EntryType::Write);
         record.entry.user = text("system:rollback");
@@ -96,8 +96,10 @@ impl Record {
         } else {
             EntryOutcome::Done
         });
-        record.entry.message =
-            text(failure.unwrap_or_else(|| format!("revision {revision} was not confirmed in time")));
+        record.entry.message = text(
+            failure
+                .unwrap_or_else(|| format!("revision {revision} was not confirmed in time; it had changed {objects}")),
+        );
         record
     }
 
@@ -151,6 +153,9 @@ impl Record {
         self.entry.resource = text(target.resource.qualified());
         if target.status {
             self.entry.subresource = text("status");
+        }
+        if target.drain {
+            self.entry.subresource = text("drain");
         }
         if let Some(namespace) = &target.namespace {
             self.entry.namespace = text(namespace.as_str());

@@ -48,19 +48,46 @@ pub(crate) fn check_in(state: &State, target: &Target, verb: &str, name: &str) -
         Source::Stored(Kind::Namespace) => name,
         Source::Stored(_) | Source::Computed(_) => target.namespace.as_deref().unwrap_or_default(),
     };
-    let resource = target.resource.authorized_as();
+    let verb = target.resource.authorized_verb(verb);
+    let writes_drain = target.drain && verb != Verb::Get.as_str();
+    let resource = if writes_drain {
+        target.resource
+    } else {
+        target.resource.authorized_as()
+    };
     let on = ResourceAttributes {
         group: resource.group,
         resource: resource.plural,
-        subresource: if target.status { "status" } else { "" },
+        subresource: match (target.status, writes_drain) {
+            (true, _) => "status",
+            (false, true) => "drain",
+            (false, false) => "",
+        },
         namespace,
         name,
     };
     let attributes = Attributes::resource(verb, on);
-    if authorize(state, &target.caller.user, &attributes).allowed {
+    if authorize(state, &target.caller.user, &attributes).allowed
+        || (writes_drain && can_write_drains(state, target, verb))
+    {
         return Ok(());
     }
     Err(forbidden(&target.resource, name, &target.caller, &attributes))
+}
+
+/// Whether a caller could write the Drain of a server directly.
+fn can_write_drains(state: &State, target: &Target, verb: &str) -> bool {
+    let on = ResourceAttributes {
+        group: "guideway.dev",
+        resource: "drains",
+        ..ResourceAttributes::default()
+    };
+    let verb = if verb == Verb::Delete.as_str() {
+        verb
+    } else {
+        Verb::Create.as_str()
+    };
+    authorize(state, &target.caller.user, &Attributes::resource(verb, on)).allowed
 }
 
 /// Whether a caller may list a cluster-scoped resource of Guideway's group.
@@ -212,6 +239,7 @@ pub(crate) fn check_embedded(server: &Server, target: &Target, kind: Kind, objec
         namespace: Some(meta.namespace.clone()).filter(|namespace| !namespace.is_empty()),
         name: Some(meta.name.clone()),
         status: false,
+        drain: false,
         ..target.clone()
     };
     check_verb(server, &embedded, Verb::Update.as_str(), &meta.name)

@@ -79,7 +79,12 @@ pub(super) async fn begin(server: &Server, caller: Caller, secure: bool, path: &
     metrics::signed_in();
     let line = Record::of(Event::SignIn, &caller).on_path("post", path);
     slot.write(line.done(StatusCode::OK));
-    Ok(with_cookie(server, user_info(&caller, Some(&cookie)), &cookie, secure))
+    Ok(with_cookie(
+        server,
+        user_info(server, &caller, Some(&cookie)),
+        &cookie,
+        secure,
+    ))
 }
 
 /// Returns the current user, and renews the cookie if one authenticated the request.
@@ -91,8 +96,8 @@ pub(crate) async fn show(State(server): State<Arc<Server>>, request: Request) ->
         Err(refused) => return middleware::reject(&server, &head, refused).await,
     };
     match renewed(&server, &caller) {
-        Some((cookie, secure)) => with_cookie(&server, user_info(&caller, Some(&cookie)), &cookie, secure),
-        None => no_store(response::json(StatusCode::OK, &user_info(&caller, None))),
+        Some((cookie, secure)) => with_cookie(&server, user_info(&server, &caller, Some(&cookie)), &cookie, secure),
+        None => no_store(response::json(StatusCode::OK, &user_info(&server, &caller, None))),
     }
 }
 
@@ -234,8 +239,12 @@ pub(crate) fn clear_cookie(peer: Option<&Peer>, headers: &HeaderMap) -> Option<H
     cookie::clear(secure)
 }
 
-fn user_info(caller: &Caller, cookie: Option<&Cookie>) -> Value {
+fn user_info(server: &Server, caller: &Caller, cookie: Option<&Cookie>) -> Value {
     let mut info = json!({ "user": caller.user.name, "groups": caller.user.groups });
+    let state = server.cluster.watch().borrow().state.clone();
+    if !super::authorization::can_list(&state, caller, "backends") {
+        info["namespaces"] = json!(guideway_state::rbac::bound_namespaces(&state, &caller.user));
+    }
     if let Some(cookie) = cookie {
         info["token"] = Value::from(cookie.token.as_str());
         info["ends"] = Value::from(cookie.expires.to_string());

@@ -21,8 +21,10 @@ pub(crate) fn of(resource: &Resource, verb: Verb) -> impl Iterator<Item = &'stat
         Source::Computed(Computed::Session) if selects => &[SESSION, SESSION_ORDER],
         Source::Computed(Computed::Revision) if verb == Verb::Get => &[REVISION],
         Source::Computed(Computed::SessionGroup) if selects => &[SESSION, SESSION_GROUPS],
+        Source::Computed(Computed::ClosedSession) if selects => &[PERIOD],
         Source::Computed(Computed::TrafficStats) => &[TRAFFIC_STATS],
         Source::Computed(Computed::ExposedService) if verb.writes() => &[CONFIRM_WITHIN],
+        Source::Computed(Computed::Server) if !selects => &[WAIT],
         Source::Computed(_) | Source::Stored(_) => &[],
     };
     of_verb.iter().chain(own).copied().flatten()
@@ -50,6 +52,25 @@ const REVISION: &[Parameter] = &[(
     "since",
     INTEGER,
     "Return all changes after this revision. Defaults to the previous revision.",
+)];
+
+const PERIOD: &[Parameter] = &[
+    (
+        "since",
+        STRING,
+        "Only sessions that ended at or after this RFC 3339 time, or within this duration, such as 10m.",
+    ),
+    (
+        "until",
+        STRING,
+        "Only sessions that ended at or before this RFC 3339 time, or at least this duration ago.",
+    ),
+];
+
+const WAIT: &[Parameter] = &[(
+    "wait",
+    STRING,
+    "With the subresource drain, how long to wait for the result, such as 5m; at most 1h. Default: not at all.",
 )];
 
 const CONFIRM_WITHIN: &[Parameter] = &[(

@@ -14,6 +14,8 @@ pub(crate) use self::fair_share::{Exhausted, FairShare, Permit};
 pub struct Limits {
     /// Maximum request body size. Larger requests get 413.
     pub body_bytes: usize,
+    /// Maximum body size of a ChangeSet, whose objects must fit into one log entry with their defaults and managers.
+    pub change_set_bytes: usize,
     /// Maximum size of the request headers. Larger requests get 431 and the connection is closed.
     pub head_bytes: usize,
     /// Maximum open connections. At the limit an idle one is closed; if none is idle, new ones wait.
@@ -71,6 +73,7 @@ impl Default for Limits {
     fn default() -> Self {
         Limits {
             body_bytes: 3 * 1024 * 1024,
+            change_set_bytes: 8 * 1024 * 1024,
             head_bytes: 64 * 1024,
             connections: 4096,
             requests: 512,

@@ -59,6 +59,13 @@ fn quotable(text: &str) -> String {
     quoted
 }
 
+/// Adds the warning of a node without a leader, and a header from which a client can tell that the response has one.
+pub(crate) fn warn_of_staleness(response: &mut Response<Body>, warning: &str) {
+    warn(response, &[warning.to_owned()]);
+    if let Ok(value) = HeaderValue::from_str(warning) {
+        response.headers_mut().insert(guideway_wire::STALENESS_HEADER, value);
+    }
+}
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -336,6 +336,13 @@ impl Status {
     /// Prefixes the message and field paths with a location in the request body.
     pub(crate) fn within(mut self, part: &str) -> Status {
         let fields = &mut *self.0;
+        if fields.details.causes.is_empty() {
+            fields.details.causes.push(StatusCause {
+                reason: fields.reason,
+                message: fields.message.clone(),
+                field: String::new(),
+            });
+        }
         fields.message = format!("{part}: {}", fields.message);
         for cause in &mut fields.details.causes {
             cause.field = match cause.field.as_str() {

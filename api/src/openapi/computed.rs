@@ -88,6 +88,7 @@ fn body(source: Computed) -> Value {
             "Follows one client's traffic on every node, without its payload. Create-only; not stored.",
         ),
         Computed::ExposedService => derived::<types::exposed_service::ServiceBody>(),
+        Computed::Server => derived::<types::server::ServerBody>(),
         Computed::Problem => derived::<types::problem::ProblemBody>(),
         Computed::Revision => derived::<revision::RevisionBody>(),
         Computed::Rollback => create_only::<revision::RollbackSpec, revision::RollbackStatus>(

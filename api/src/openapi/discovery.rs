@@ -4,7 +4,7 @@ use axum::http::HeaderMap;
 use axum::http::header::ACCEPT;
 use serde_json::{Map, Value, json};
 
-use crate::catalog::{Resource, STATUS_VERBS, Source, Verb, api_version};
+use crate::catalog::{DRAIN_VERBS, Resource, STATUS_VERBS, Source, Verb, api_version};
 use crate::http::status::Status;
 use crate::resources::workloads;
 
@@ -109,13 +109,13 @@ pub(crate) fn resource_list(group: &str, version: &str) -> Result<Value, Status>
             "shortNames": resource.short_names,
             "categories": categories(&resource),
         }));
-        if resource.has_status {
+        if let Some((subresource, served)) = subresource(&resource) {
             rows.push(json!({
-                "name": format!("{}/status", resource.plural),
+                "name": format!("{}/{subresource}", resource.plural),
                 "singularName": "",
                 "namespaced": resource.namespaced,
                 "kind": resource.name,
-                "verbs": verbs(STATUS_VERBS),
+                "verbs": verbs(served),
             }));
         }
     }
@@ -179,14 +179,23 @@ fn aggregated_resource(resource: &Resource, version: &str) -> Value {
         "shortNames": resource.short_names,
         "categories": categories(resource),
     });
-    if resource.has_status {
+    if let Some((subresource, served)) = subresource(resource) {
         entry["subresources"] = json!([{
-            "subresource": "status",
+            "subresource": subresource,
             "responseKind": kind,
-            "verbs": verbs(STATUS_VERBS),
+            "verbs": verbs(served),
         }]);
     }
     entry
+}
+
+/// The name and the verbs of a resource's subresource.
+fn subresource(resource: &Resource) -> Option<(&'static str, &'static [Verb])> {
+    match (resource.has_status, resource.has_drain()) {
+        (true, _) => Some(("status", STATUS_VERBS)),
+        (false, true) => Some(("drain", DRAIN_VERBS)),
+        (false, false) => None,
+    }
 }
 
 fn aggregated_workload(workload: workloads::Workload) -> Value {

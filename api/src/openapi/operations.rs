@@ -1,10 +1,13 @@
 //! Paths and operations of a document.
 
+mod names;
+
 use serde_json::{Map, Value, json};
 
 use crate::catalog::parameters::{self, Parameter};
-use crate::catalog::{Computed, Resource, STATUS_VERBS, Source, Verb};
+use crate::catalog::{Computed, DRAIN_VERBS, Resource, STATUS_VERBS, Source, Verb};
 use crate::openapi::schemas::component_name;
+use crate::resources::types;
 use crate::rest::patch;
 
 /// Adds the paths of one resource, `prefix` being such as `apis/discovery.k8s.io/v1`.
@@ -18,7 +21,9 @@ pub(super) fn add(resource: &Resource, version: &str, prefix: &str, paths: &mut 
     let operations = Operations { resource, version };
     let verbs = resource.verbs();
     let mut add = |path: String, verbs: &[Verb], in_namespace: bool, named: bool| {
-        paths.insert(path, operations.path_item(verbs, in_namespace, named));
+        let subresource = path.rsplit_once("{name}/").map_or("", |(_, subresource)| subresource);
+        let item = operations.path_item(verbs, in_namespace, named, subresource);
+        paths.insert(path, item);
     };
     if resource.namespaced {
         let across: Vec<Verb> = only(verbs, &[Verb::List]);
@@ -37,6 +42,15 @@ pub(super) fn add(resource: &Resource, version: &str, prefix: &str, paths: &mut 
             true,
         );
     }
+    if resource.has_drain() {
+        add(format!("{object}/drain"), DRAIN_VERBS, true, true);
+        add(
+            format!("/{prefix}/{}/{{name}}/drain", resource.plural),
+            DRAIN_VERBS,
+            false,
+            true,
+        );
+    }
     if on_object.is_empty() {
         paths.insert(object, operations.refused_patch());
     }
@@ -52,10 +66,17 @@ struct Operations<'a> {
 }
 
 impl Operations<'_> {
-    fn path_item(&self, verbs: &[Verb], in_namespace: bool, named: bool) -> Value {
+    fn path_item(&self, verbs: &[Verb], in_namespace: bool, named: bool, subresource: &str) -> Value {
         let mut item = Map::new();
         for verb in verbs {
-            item.insert(method(*verb).to_owned(), self.operation(*verb));
+            let mut operation = self.operation(*verb);
+            let is_across = self.resource.namespaced && !in_namespace;
+            operation["operationId"] = names::id(self.resource, self.version, *verb, subresource, is_across).into();
+            operation["description"] = names::description(self.resource, *verb, subresource, is_across).into();
+            if subresource == "drain" {
+                self.describe_drain(&mut operation, *verb);
+            }
+            item.insert(method(*verb).to_owned(), operation);
         }
         let parameters: Vec<Value> = [("namespace", in_namespace), ("name", named)]
             .into_iter()
@@ -69,11 +90,28 @@ impl Operations<'_> {
     /// The path item for a create-only kind. kubectl creates a kind only if it has a `PATCH` operation with
     /// `fieldValidation`, so describe one that returns 405.
     fn refused_patch(&self) -> Value {
-        let mut item = self.path_item(&[Verb::Patch], self.resource.namespaced, true);
+        let mut item = self.path_item(&[Verb::Patch], self.resource.namespaced, true, "");
         item["patch"]["responses"] = json!({
             "405": { "description": "This kind is create-only; objects are not stored and cannot be patched." },
         });
         item
+    }
+
+    fn describe_drain(&self, operation: &mut Value, verb: Verb) {
+        let name = component_name(self.resource, self.version);
+        let content = json!({ "application/json": { "schema": { "$ref": format!("#/components/schemas/{name}") } } });
+        operation["responses"] = json!({
+            "200": { "description": "Done", "content": content },
+            "202": { "description": "Not done yet; status.waitingFor says why", "content": content },
+        });
+        if let Some(fields) = operation.as_object_mut() {
+            fields.shift_remove("requestBody");
+        }
+        if verb == Verb::Update {
+            let schema = types::schema::<types::server::DrainOptions>();
+            operation["requestBody"] =
+                json!({ "required": false, "content": { "application/json": { "schema": schema } } });
+        }
     }
 
     fn operation(&self, verb: Verb) -> Value {

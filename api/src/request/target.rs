@@ -6,7 +6,7 @@ use axum::http::Method;
 use guideway_resources::{Kind, ObjectKey};
 use guideway_state::command::Part;
 
-use crate::catalog::{Resource, STATUS_VERBS, Verb, api_version};
+use crate::catalog::{DRAIN_VERBS, Resource, STATUS_VERBS, Verb, api_version};
 use crate::http::status::Status;
 use crate::request::caller::Caller;
 use crate::request::table::Current;
@@ -24,6 +24,8 @@ pub(crate) struct Target {
     pub(crate) name: Option<String>,
     /// Whether the path ends in `/status`.
     pub(crate) status: bool,
+    /// Whether the path ends in `/drain`.
+    pub(crate) drain: bool,
     /// The requested representation.
     pub(crate) view: View,
     /// The state that table columns may show beside an object.
@@ -48,21 +50,22 @@ impl Target {
             ["namespaces", namespace, rest @ ..] => (Some((*namespace).to_owned()), rest),
             rest => (None, rest),
         };
-        let (plural, name, status) = match segments {
-            [plural] => (plural, None, false),
-            [plural, name] => (plural, Some(*name), false),
-            [plural, name, "status"] => (plural, Some(*name), true),
+        let (plural, name, subresource) = match segments {
+            [plural] => (plural, None, ""),
+            [plural, name] => (plural, Some(*name), ""),
+            [plural, name, subresource @ ("status" | "drain")] => (plural, Some(*name), *subresource),
             _ => return Err(missing()),
         };
+        let (status, drain) = (subresource == "status", subresource == "drain");
         let (resource, version) = find(plural)?;
         let scope_matches = match (resource.namespaced, &namespace) {
             (true, Some(_)) | (false, None) => true,
-            // Across all namespaces there are only collections.
-            (true, None) => name.is_none(),
+            // Across all namespaces there are only collections, and the drain of a server.
+            (true, None) => name.is_none() || drain,
             (false, Some(_)) => false,
         };
         let empty = name == Some("") || namespace.as_deref() == Some("");
-        if !scope_matches || empty || (status && !resource.has_status) {
+        if !scope_matches || empty || (status && !resource.has_status) || (drain && !resource.has_drain()) {
             return Err(missing());
         }
         Ok(Target {
@@ -71,6 +74,7 @@ impl Target {
             namespace,
             name: name.map(str::to_owned),
             status,
+            drain,
             view: View::default(),
             current: Current::default(),
             caller: Arc::new(Caller::anonymous(None)),
@@ -101,6 +105,8 @@ impl Target {
     fn verbs(&self) -> &'static [Verb] {
         if self.status {
             STATUS_VERBS
+        } else if self.drain {
+            DRAIN_VERBS
         } else {
             self.resource.verbs()
         }

@@ -103,7 +103,17 @@ fn decision(
         (Some(action), None) => {
             let mut all = Resource::all();
             let served = all.find(|served| served.group == action.group && served.plural == action.resource);
-            let needed = served.map(|served| served.authorized_as());
+            let needed = served
+                .filter(|_| action.subresource != "drain")
+                .map(|served| served.authorized_as());
+            let (needed, verb) = match (served, action.verb.as_str()) {
+                // A change to a service is authorized for each object that it writes, and most write its Backend.
+                (Some(served), "patch") if served.plural == "exposedservices" => {
+                    (Resource::all().find(|stored| stored.plural == "backends"), "patch")
+                }
+                (Some(served), verb) => (needed, served.authorized_verb(verb)),
+                (None, verb) => (needed, verb),
+            };
             let on = ResourceAttributes {
                 group: needed.map_or(&action.group, |needed| needed.group),
                 resource: needed.map_or(&action.resource, |needed| needed.plural),
@@ -111,7 +121,7 @@ fn decision(
                 namespace: &action.namespace,
                 name: &action.name,
             };
-            Attributes::resource(&action.verb, on)
+            Attributes::resource(verb, on)
         }
         (None, Some(action)) => Attributes::path(&action.verb, &action.path),
         (Some(_), Some(_)) | (None, None) => {

@@ -4,7 +4,9 @@
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
 use guideway_resources::certificate::certificate_info;
+use guideway_resources::certificate::not_before;
 use guideway_resources::resource::Secret;
+use guideway_resources::sealing::{self, Sealer};
 use guideway_resources::{Kind, Object, ObjectKey};
 use serde_json::Value;
 
@@ -30,7 +32,7 @@ pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameter
     let key = secret_key(target.namespace.as_deref().unwrap_or_default(), target.name());
     let secret = state.get(&key).and_then(tls_secret);
     let secret = secret.ok_or_else(|| Status::not_found(&target.resource, target.name()))?;
-    let object = encode(target, secret);
+    let object = encode(target, secret, server.cluster.sealer());
     Ok(response::json(StatusCode::OK, &target.view.one(target, object)))
 }
 
@@ -39,7 +41,7 @@ pub(crate) async fn find(server: &Server, target: &Target, parameters: &Paramete
     let selection = Selection::read(parameters, FIELDS, server.limits.list_page)?;
     let after = selection.continue_token.as_deref().map(decode_token).transpose()?;
     let state = server.state(selection.freshness).await?;
-    let target = target.clone();
+    let (target, cluster) = (target.clone(), std::sync::Arc::clone(&server.cluster));
     blocking(move || {
         let mut secrets: Vec<&Secret> = state
             .list(Kind::Secret, target.namespace.as_deref(), after.as_ref())
@@ -52,7 +54,10 @@ pub(crate) async fn find(server: &Server, target: &Target, parameters: &Paramete
         let last = secrets.last().filter(|_| has_more);
         Listing {
             next: last.map(|last| format!("{TOKEN_PREFIX}{}/{}", last.metadata.namespace, last.metadata.name)),
-            items: secrets.iter().map(|secret| encode(&target, secret)).collect(),
+            items: secrets
+                .iter()
+                .map(|secret| encode(&target, secret, cluster.sealer()))
+                .collect(),
             warnings: Vec::new(),
         }
     })
@@ -93,7 +98,7 @@ fn decode_token(text: &str) -> Result<ObjectKey, Status> {
 }
 
 /// Copies no labels or annotations: kubectl keeps the Secret's data in one.
-fn encode(target: &Target, secret: &Secret) -> Value {
+fn encode(target: &Target, secret: &Secret, sealer: &dyn Sealer) -> Value {
     let source = &secret.metadata;
     let uid = format!("certificate-{}", source.uid.0);
     let metadata = Metadata {
@@ -103,6 +108,9 @@ fn encode(target: &Target, secret: &Secret) -> Value {
     let status = match certificate_info(secret) {
         Ok(facts) => CertificateStatus {
             dns_names: facts.dns_names,
+            not_before: sealing::open(secret, sealer)
+                .ok()
+                .and_then(|plaintext| not_before(&plaintext)),
             not_after: facts.not_after,
             error: None,
         },

@@ -2,6 +2,7 @@
 
 pub(super) mod commit;
 mod leftovers;
+mod services;
 mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,10 +36,10 @@ use crate::rest::patch::MAX_ATTEMPTS;
 use crate::rest::write::stored;
 
 /// Maximum objects in a set; more get 422. Every node applies them while other writes wait.
-const MAX_OBJECTS: usize = 1000;
+const MAX_OBJECTS: usize = 15_000;
 
 /// Maximum deletions in a set: as many as a rollback can restore.
-const MAX_DELETIONS: usize = 5000;
+const MAX_DELETIONS: usize = MAX_OBJECTS;
 
 const CONFIRM_WITHIN_MS: RangeInclusive<u64> = 1000..=24 * 3600 * 1000;
 
@@ -52,6 +53,18 @@ struct Item {
     manifest: Option<Value>,
     /// Whether the item before it deletes the same object.
     is_recreated: bool,
+    origin: Origin,
+}
+
+/// Where an item comes from, which decides its field manager and its authorization.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    /// A manifest of the caller.
+    Manifest,
+    /// An ExposedService. The caller needs the permission only for the objects that change.
+    Service,
+    /// A request that was authorized as a whole.
+    Authorized,
 }
 
 /// The planned write for one item.
@@ -72,8 +85,10 @@ pub(crate) async fn create(
     let mut received = Received::read::<ChangeSetSpec>(target, parameters, payload)?;
     // The response has the resulting objects instead of the spec.
     let spec = received.body.as_object_mut().and_then(|body| body.shift_remove("spec"));
-    let spec: ChangeSetSpec = from_json(&spec.unwrap_or_default());
-    let set = Set::read(target, spec).map_err(|cause| received.invalid(vec![cause]))?;
+    let mut spec: ChangeSetSpec = from_json(&spec.unwrap_or_default());
+    let expansion = services::expand(server, target, &mut spec).await?;
+    let mut set = Set::read(target, spec).map_err(|cause| received.invalid(vec![expansion.locate(cause)]))?;
+    expansion.relabel(&mut set.items);
     let (status, warnings) = submit(server, target, parameters, &set).await?;
     received.warnings.extend(warnings);
     Ok(received.respond(status))
@@ -102,6 +117,18 @@ impl Set {
         (self.items.iter_mut()).for_each(|item| item.target.resource.name.clone_into(&mut item.path));
         self
     }
+
+    /// Marks the objects as those of an ExposedService.
+    pub(super) fn of_service(mut self) -> Set {
+        (self.items.iter_mut()).for_each(|item| item.origin = Origin::Service);
+        self
+    }
+
+    /// Skips the authorization of the objects, because the request that they stand for has had its own.
+    pub(super) fn already_authorized(mut self) -> Set {
+        (self.items.iter_mut()).for_each(|item| item.origin = Origin::Authorized);
+        self
+    }
 }
 
 /// Authorizes and applies a set. Returns the status and the warnings.
@@ -116,11 +143,24 @@ pub(super) async fn submit(
         field_manager: Some(parameters.field_manager.clone().unwrap_or(parameters.writer.clone())),
         ..parameters.clone()
     };
+    // A service has one field manager, whether it comes from a file, a flag or a form. A file takes over from its long form.
+    let of_services = WriteParameters {
+        field_manager: Some(guideway_expose::MANAGER.to_owned()),
+        ..parameters.clone()
+    };
     let mut requests = Vec::with_capacity(items.len());
     for item in items {
-        let mut request = (item.request(server, &parameters)).map_err(|status| status.within(&item.path))?;
+        let own = if item.origin == Origin::Service {
+            &of_services
+        } else {
+            &parameters
+        };
+        let mut request = (item.request(server, own)).map_err(|status| status.within(&item.path))?;
         if let Some(request) = &mut request {
             request.takeover.clone_from(&set.takeover);
+            if own.field_manager != parameters.field_manager {
+                request.takeover.force_managers.extend(parameters.field_manager.clone());
+            }
         }
         requests.push(request);
     }
@@ -284,6 +324,7 @@ impl Item {
             namespace: namespace.filter(|_| resource.namespaced),
             name: Some(name.to_owned()),
             status: false,
+            drain: false,
             view: set.view,
             current: set.current.clone(),
             caller: set.caller.clone(),
@@ -294,16 +335,24 @@ impl Item {
             kind,
             manifest: (!deletes).then_some(manifest),
             is_recreated: false,
+            origin: Origin::Manifest,
         })
     }
 
     /// Authorizes the item and parses it as an apply request; `None` for a deletion.
     fn request<'a>(&'a self, server: &Server, parameters: &'a WriteParameters) -> Result<Option<Request<'a>>, Status> {
+        let verb = match (self.origin, &self.manifest) {
+            (Origin::Authorized, _) => None,
+            (_, None) => Some(Verb::Delete),
+            (Origin::Manifest, Some(_)) => Some(Verb::Patch),
+            (Origin::Service, Some(_)) => Some(Verb::Get),
+        };
+        if let Some(verb) = verb {
+            authorization::check_verb(server, &self.target, verb.as_str(), self.target.name())?;
+        }
         let Some(manifest) = self.manifest.clone() else {
-            authorization::check_verb(server, &self.target, Verb::Delete.as_str(), self.target.name())?;
             return Ok(None);
         };
-        authorization::check_verb(server, &self.target, Verb::Patch.as_str(), self.target.name())?;
         Request::read(&self.target, self.kind, parameters, (manifest, Vec::new())).map(Some)
     }
 
@@ -343,6 +392,9 @@ impl Item {
                 warnings: prefixed(&request.warnings),
             });
         };
+        if self.origin == Origin::Service {
+            authorization::check_in(state, &self.target, Verb::Patch.as_str(), self.target.name())?;
+        }
         if let Command::Create { object, .. } | Command::Replace { object, .. } = &planned.command {
             authorization::check_grant(state, &self.target, object)?;
         }

@@ -62,6 +62,7 @@ async fn find(server: &Server, target: &Target, source: Computed, parameters: &P
         Computed::Event => events::find(server, target, parameters).await,
         Computed::ExposedService => exposed_services::find(server, target, parameters).await,
         Computed::Problem => problems::find(server, target, parameters).await,
+        Computed::Server => super::servers::find(server, target, parameters).await,
         Computed::Pool => pools::find(server, target, parameters).await,
         Computed::TrafficStats => traffic_stats::find(server, target, parameters).await,
         Computed::Certificate => certificates::find(server, target, parameters).await,
@@ -90,9 +91,16 @@ pub(crate) async fn handle(
             _ => watch::watch(server, target, source, parameters, shutdown).await,
         };
     }
+    if target.drain {
+        return super::servers::drain::handle(server, target, verb, parameters, request).await;
+    }
     let _permit = server.admit_request(&target.caller)?;
     let (head, body) = request.into_parts();
-    let payload = Payload::read(&head.headers, body, server.limits.body_bytes).await?;
+    let limit = match source {
+        Computed::ChangeSet => server.limits.change_set_bytes,
+        _ => server.limits.body_bytes,
+    };
+    let payload = Payload::read(&head.headers, body, limit).await?;
     let _turn = match queries_nodes(source) {
         true => server.queue_query(&target.caller).await,
         false => None,
@@ -106,6 +114,7 @@ pub(crate) async fn handle(
         (Computed::Revision, Verb::List) => revisions::list(server, target, parameters).await,
         (Computed::Pin, Verb::Get) => pins::get(server, target, parameters).await,
         (Computed::Pin, Verb::List) => pins::list(server, target, parameters).await,
+        (Computed::Server, Verb::Get) => super::servers::get(server, target, parameters).await,
         (Computed::Pool, Verb::Get) => pools::get(server, target, parameters).await,
         (Computed::EndpointHealth, Verb::Get) => endpoint_health::get(server, target, parameters).await,
         (Computed::TrafficStats, Verb::Get) => traffic_stats::get(server, target, parameters).await,
@@ -151,6 +160,7 @@ fn queries_nodes(source: Computed) -> bool {
             | Computed::Node
             | Computed::PacketTrace
             | Computed::Problem
+            | Computed::Server
             | Computed::Session
             | Computed::TrafficStats
     )

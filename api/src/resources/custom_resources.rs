@@ -52,15 +52,15 @@ fn name(kind: Kind) -> String {
 fn encode(kind: Kind) -> Value {
     let info = kind.info();
     let names = DefinitionNames {
-        kind: info.name,
+        kind: info.name.into(),
         list_kind: format!("{}List", info.name),
-        plural: info.plural,
-        singular: info.singular,
-        short_names: info.short_names.to_vec(),
+        plural: info.plural.into(),
+        singular: info.singular.into(),
+        short_names: info.short_names.iter().map(|name| (*name).into()).collect(),
     };
     let versions = std::iter::once(&info.version).chain(info.accepted_versions);
     let versions = versions.copied().map(|version| DefinitionVersion {
-        name: version,
+        name: version.into(),
         served: true,
         storage: version == info.version,
         subresources: RawObject(if info.has_status {
@@ -78,27 +78,34 @@ fn encode(kind: Kind) -> Value {
         ..Metadata::default()
     };
     if info.group == GATEWAY_GROUP {
-        metadata.annotations.extend([
-            ("gateway.networking.k8s.io/bundle-version", BUNDLE_VERSION),
-            ("gateway.networking.k8s.io/channel", "standard"),
-        ]);
+        metadata.annotations.extend(
+            [
+                ("gateway.networking.k8s.io/bundle-version", BUNDLE_VERSION),
+                ("gateway.networking.k8s.io/channel", "standard"),
+            ]
+            .map(|(key, value)| (key.to_owned(), value.to_owned())),
+        );
     }
     let conditions = ["NamesAccepted", "Established"].map(|kind| DefinitionCondition {
-        kind,
-        status: "True",
-        reason: "BuiltIn",
+        kind: kind.into(),
+        status: "True".into(),
+        reason: "BuiltIn".into(),
     });
     let body = DefinitionBody {
         spec: DefinitionSpec {
-            group: info.group,
+            group: info.group.into(),
             names: names.clone(),
-            scope: if info.namespaced { "Namespaced" } else { "Cluster" },
+            scope: if info.namespaced {
+                "Namespaced".into()
+            } else {
+                "Cluster".into()
+            },
             versions: versions.collect(),
         },
         status: DefinitionStatus {
             accepted_names: names,
             conditions: conditions.into(),
-            stored_versions: vec![info.version],
+            stored_versions: vec![info.version.into()],
         },
     };
     types::object_of_kind("apiextensions.k8s.io/v1", "CustomResourceDefinition", metadata, body)

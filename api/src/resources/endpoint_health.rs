@@ -181,7 +181,12 @@ impl Row<'_> {
             "metadata.name" => vec![self.name.clone()],
             "metadata.namespace" => vec![self.route.namespace.clone()],
             "spec.route" => vec![self.route.name.clone(), self.route_name()],
-            "spec.endpoint" => vec![self.watched.endpoint.to_string()],
+            "spec.endpoint" => {
+                let server = state
+                    .server_name(&self.route_name(), self.watched.endpoint)
+                    .map(str::to_owned);
+                [self.watched.endpoint.to_string()].into_iter().chain(server).collect()
+            }
             "status.health" => {
                 vec![health_label(state.is_down(&self.watched) || self.ejection(state).is_some()).to_owned()]
             }
@@ -208,10 +213,10 @@ impl Row<'_> {
         let active = check.probe != Probe::Sessions;
         let spec = HealthSpec {
             route: self.route_name(),
-            route_kind: self.route.kind.info().name,
+            route_kind: self.route.kind.info().name.into(),
             endpoint: self.watched.endpoint,
             check: HealthCheck {
-                kind: check.probe.as_str(),
+                kind: check.probe.as_str().into(),
                 target: match check.probe {
                     Probe::Agent => self.watched.agent_target(),
                     _ => active.then(|| self.watched.target()),

@@ -7,9 +7,12 @@ use std::collections::BTreeMap;
 use axum::body::Body;
 use axum::http::{HeaderMap, Response, StatusCode};
 use guideway_expose::{KINDS, LABEL};
+use guideway_resources::name::Name;
 use guideway_resources::{Kind, Object, ObjectKey};
 use guideway_state::{State, serving};
-use serde_json::Value;
+use serde_json::{Value, json};
+
+pub(super) use self::write::check_address_pool;
 
 use crate::auth::authorization;
 use crate::catalog::Verb;
@@ -42,7 +45,7 @@ pub(crate) async fn handle(
     match verb {
         Verb::Get => {
             let state = server.state(parameters.freshness()?).await?;
-            let objects = readable(&state, target, own_objects(&state, target, target.name()))?;
+            let objects = stored_objects(&state, target, target.name())?;
             let status = status(&state, target, target.name(), &objects);
             let service = encode(target, target.name(), &objects, status);
             let service = service.ok_or_else(|| Status::not_found(&target.resource, target.name()))?;
@@ -115,12 +118,39 @@ fn decode_token(text: &str) -> Result<(String, String), Status> {
     })
 }
 
-/// The objects with a service's label, in the order of their deletion.
-pub(super) fn own_objects<'a>(state: &'a State, target: &'a Target, name: &str) -> Vec<&'a Object> {
-    let all = KINDS
-        .into_iter()
-        .flat_map(|kind| state.list(kind, target.namespace.as_deref(), None));
-    all.filter(|object| object.meta().labels.get(LABEL).is_some_and(|label| label == name))
+/// The objects whose names a service may use, in the order of their deletion.
+fn candidates<'a>(state: &'a State, namespace: &'a str, name: &'a str) -> impl Iterator<Item = &'a Object> {
+    KINDS.into_iter().flat_map(move |kind| {
+        let first = Name::new(namespace, name).key(kind);
+        let later = state.list(kind, Some(namespace), Some(&first));
+        let all = state
+            .get(&first)
+            .into_iter()
+            .chain(later.take_while(move |object| object.meta().name.starts_with(name)));
+        Vec::from_iter(all.filter(|object| guideway_expose::may_belong(name, &object.meta().name)))
+    })
+}
+
+fn is_labelled(object: &Object, service: &str) -> bool {
+    object.meta().labels.get(LABEL).is_some_and(|label| label == service)
+}
+
+/// The objects of a service, in the order of their deletion.
+pub(super) fn own_objects<'a>(state: &'a State, target: &'a Target, name: &'a str) -> Vec<&'a Object> {
+    let all = candidates(state, target.namespace.as_deref().unwrap_or_default(), name);
+    all.filter(|object| is_labelled(object, name)).collect()
+}
+
+/// [`own_objects`] as JSON, or 403 if the caller may not get one of them.
+pub(super) fn stored_objects(state: &State, target: &Target, name: &str) -> Result<Vec<Value>, Status> {
+    readable(state, target, own_objects(state, target, name))
+}
+
+/// The kind and name of each object of another owner whose name the service may need.
+pub(super) fn foreign_objects(state: &State, namespace: &str, name: &str) -> Vec<Value> {
+    let foreign = candidates(state, namespace, name).filter(|object| !is_labelled(object, name));
+    foreign
+        .map(|object| json!({"kind": object.kind().info().name, "metadata": {"name": object.meta().name}}))
         .collect()
 }
 
@@ -149,10 +179,17 @@ fn status(state: &State, target: &Target, name: &str, objects: &[Value]) -> Serv
         })
     };
     let routes = Vec::from_iter(objects.iter().filter_map(route));
-    let problems = Vec::from_iter(routes.iter().flat_map(|route| serving::route_problems(state, route)));
+    let mut problems = Vec::from_iter(routes.iter().flat_map(|route| serving::route_problems(state, route)));
     let step = routes.iter().find_map(|route| serving::pending_step(state, route));
+    let redirects = objects.iter().any(|object| object["spec"]["redirectToHTTPS"] == true);
+    if redirects {
+        let gateway = Name::new(target.namespace.as_deref().unwrap_or_default(), name).key(Kind::Gateway);
+        problems.extend(serving::object_problems(state, &gateway));
+    }
     let (phase, messages) = match step {
-        _ if routes.is_empty() => (ServicePhase::Down, vec![format!("it has no route; write {name} again")]),
+        _ if routes.is_empty() && !redirects => {
+            (ServicePhase::Down, vec![format!("it has no route; write {name} again")])
+        }
         Some(step) if problems.is_empty() => (ServicePhase::Pending, vec![step]),
         _ if problems.is_empty() => (ServicePhase::Serving, Vec::new()),
         _ => {
@@ -162,7 +199,13 @@ fn status(state: &State, target: &Target, name: &str, objects: &[Value]) -> Serv
             } else {
                 ServicePhase::Degraded
             };
-            (phase, problems.into_iter().map(|problem| problem.message).collect())
+            (
+                phase,
+                problems
+                    .into_iter()
+                    .map(|problem| problem.explanation.to_string())
+                    .collect(),
+            )
         }
     };
     ServiceStatus {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
+use guideway_plan::Explanation;
 use guideway_plan::NodeId;
 use guideway_plan::member::NodeView;
 use guideway_plan::node::{BindAddress, BindResult, Role};
@@ -51,6 +52,13 @@ pub(crate) async fn find(server: &Server, target: &Target, parameters: &Paramete
     })
 }
 
+fn host_problem((reason, explanation): (&str, Explanation)) -> NodeHostProblem {
+    NodeHostProblem {
+        reason: reason.to_owned(),
+        message: explanation.to_string(),
+    }
+}
+
 fn metadata(node: &NodeView) -> ObjectMeta {
     ObjectMeta {
         name: node.record.facts.name.clone(),
@@ -66,7 +74,7 @@ pub(super) struct Members {
     state: Arc<State>,
     pub(super) staleness: Option<Staleness>,
     /// Host problems of the members that did not answer.
-    pub(super) silent: BTreeMap<NodeId, (String, String)>,
+    pub(super) silent: BTreeMap<NodeId, (&'static str, Explanation)>,
 }
 
 impl Members {
@@ -94,9 +102,7 @@ impl Members {
     fn encode(&self, node: &NodeView, target: &Target) -> Value {
         let mut status = status(node, &self.state);
         let problem = self.silent.get(&node.id).cloned();
-        status
-            .host_problems
-            .extend(problem.map(|(reason, message)| NodeHostProblem { reason, message }));
+        status.host_problems.extend(problem.map(host_problem));
         if let Some(staleness) = &self.staleness {
             status.conditions = vec![ready_without_leader(node, staleness)];
             status.staleness = (node.id == staleness.node).then(|| NodeStaleness {
@@ -156,8 +162,8 @@ fn status(node: &NodeView, state: &State) -> NodeStatus {
             .map(|stats| stats.old_process_sessions)
             .filter(|sessions| *sessions > 0),
         source_addresses: stats.map(|stats| stats.source_addresses.clone()),
-        host_problems: (stats.iter().flat_map(|stats| stats.host_problems.clone()))
-            .map(|(reason, message)| NodeHostProblem { reason, message })
+        host_problems: (stats.iter().flat_map(|stats| stats.explained_problems()))
+            .map(host_problem)
             .collect(),
         driver: driver.map(|driver| NodeDriver {
             name: driver.name.clone(),
@@ -186,7 +192,11 @@ fn addresses(node: &NodeView) -> Vec<NodeAddress> {
     let shared: BTreeSet<IpAddr> = listens.filter(|address| Some(*address) != own).collect();
     let all = own.map(|address| ("Data", address)).into_iter();
     let all = all.chain(shared.into_iter().map(|address| ("VIP", address)));
-    all.map(|(kind, address)| NodeAddress { kind, address }).collect()
+    all.map(|(kind, address)| NodeAddress {
+        kind: kind.into(),
+        address,
+    })
+    .collect()
 }
 
 fn ready(node: &NodeView) -> NodeCondition {
@@ -201,22 +211,22 @@ fn ready(node: &NodeView) -> NodeCondition {
         (true, _, Some(_)) => ("True", "Live", "the node is live and responding"),
     };
     NodeCondition {
-        kind: "Ready",
-        status,
-        reason,
-        message,
+        kind: "Ready".into(),
+        status: status.into(),
+        reason: reason.into(),
+        message: message.into(),
         last_transition_time: Timestamp::from(node.record.since),
     }
 }
 
 fn ready_without_leader(node: &NodeView, staleness: &Staleness) -> NodeCondition {
     NodeCondition {
-        kind: "Ready",
-        status: "Unknown",
-        reason: "NoQuorum",
+        kind: "Ready".into(),
+        status: "Unknown".into(),
+        reason: "NoQuorum".into(),
         message: match node.record.live {
-            true => "the node is running, but the node that served the request has no leader",
-            false => "the node that served the request has no leader, and does not hear from this node",
+            true => "the node is running, but the node that served the request has no leader".into(),
+            false => "the node that served the request has no leader, and does not hear from this node".into(),
         },
         last_transition_time: Timestamp::from(staleness.since),
     }

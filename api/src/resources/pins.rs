@@ -188,7 +188,7 @@ impl Pin {
         };
         let spec = PinSpec {
             route: self.route_name(),
-            route_kind: self.route.kind.info().name,
+            route_kind: self.route.kind.info().name.into(),
             rule: self.rule,
             protocol: parts.protocol.into(),
             port: parts.listener_port,

@@ -179,10 +179,10 @@ impl RoutePool {
     fn encode(&self, target: &Target, plan: &Plan) -> Value {
         let spec = PoolSpec {
             route: self.route_name(),
-            route_kind: self.kind.info().name,
+            route_kind: self.kind.info().name.into(),
             rule: self.pool.id.rule,
             listeners: self.listeners.iter().map(ListenerRef::from).collect(),
-            forwarding: forwarding::of(&self.pool, &self.addresses),
+            forwarding: forwarding::of(&self.pool, &self.addresses, &self.sources),
             return_paths: forwarding::return_paths(&self.pool, self.range, &self.addresses, &self.sources),
         };
         let prepared = self.pool.prepared.as_ref().map(|prepared| prepared.generation);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use guideway_plan::Explanation;
 use guideway_plan::member::NodeView;
 use guideway_resources::meta::Timestamp;
 use guideway_state::problems::{self, Entry, Severity};
@@ -47,7 +48,7 @@ pub(crate) async fn find(server: &Server, target: &Target, parameters: &Paramete
         ("drain", "drains"),
     ] {
         if !authorization::can_list(&state, &target.caller, resource) {
-            all.retain(|entry| entry.scope != scope);
+            all.retain(|entry| entry.scope != scope || !entry.namespace.is_empty());
         }
     }
     all.retain(|entry| selection.matches(|field| vec![value(entry, field)]));
@@ -83,11 +84,9 @@ fn add_those_of_nodes(all: &mut Vec<Entry>, members: &Members) {
             silent
                 .filter(|node| out_of_raft().all(|own| own.name != node.name))
                 .map(|node| {
-                    let message = format!(
-                        "it does not answer; start it, or check that this node reaches {}",
-                        node.peer_address
-                    );
-                    Entry::of_node(&node.name, "NodeLost", &message, Some(staleness.since.into()))
+                    let remedy = format!("start it, or check that this node reaches {}", node.peer_address);
+                    let explanation = Explanation::new("it does not answer", remedy);
+                    Entry::of_node(&node.name, "NodeLost", explanation, Some(staleness.since.into()))
                 }),
         );
     }
@@ -96,13 +95,15 @@ fn add_those_of_nodes(all: &mut Vec<Entry>, members: &Members) {
 
 fn of_host(node: &NodeView, members: &Members) -> Vec<Entry> {
     let stats = node.figures.as_ref();
-    let reported = stats.into_iter().flat_map(|stats| &stats.host_problems);
-    let entries = reported.chain(members.silent.get(&node.id)).map(|(reason, message)| {
-        let mut starts = stats.into_iter().flat_map(|stats| &stats.host_problems_since);
-        let since = starts.find(|(own, _)| own == reason).map(|(_, since)| *since);
-        let since = since.or((!node.record.live).then_some(node.record.since));
-        Entry::of_node(&node.record.facts.name, reason, message, since.map(Timestamp::from))
-    });
+    let reported = stats.into_iter().flat_map(|stats| stats.explained_problems());
+    let entries = reported
+        .chain(members.silent.get(&node.id).cloned())
+        .map(|(reason, explanation)| {
+            let mut starts = stats.into_iter().flat_map(|stats| &stats.host_problems_since);
+            let since = starts.find(|(own, _)| own == reason).map(|(_, since)| *since);
+            let since = since.or((!node.record.live).then_some(node.record.since));
+            Entry::of_node(&node.record.facts.name, reason, explanation, since.map(Timestamp::from))
+        });
     entries.collect()
 }
 
@@ -125,7 +126,7 @@ fn without_leader(staleness: &Staleness, has_host_problem: bool) -> Entry {
             "start the other nodes, or check the network between their peer.listen ports; if they are lost, see `guideway recover --help`"
         }
     };
-    let mut entry = Entry::of_cluster(reason, &format!("{cause}; {remedy}"), Some(staleness.since.into()));
+    let mut entry = Entry::of_cluster(reason, Explanation::new(cause, remedy), Some(staleness.since.into()));
     entry.severity = Severity::Critical;
     entry
 }
@@ -168,7 +169,7 @@ fn encode(target: &Target, entry: Entry) -> Value {
     };
     let body = ProblemBody {
         object: ProblemObject {
-            kind: entry.kind,
+            kind: entry.kind.into(),
             namespace: entry.namespace,
             name: entry.name,
         },

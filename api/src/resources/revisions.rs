@@ -47,7 +47,7 @@ pub(crate) async fn list(server: &Server, target: &Target, parameters: &Paramete
         for revision in state.history().with_pending().rev() {
             let values = |field: &str| match field {
                 "metadata.name" => vec![revision.number.to_string()],
-                "status.phase" => vec![status(&state, revision).phase.to_owned()],
+                "status.phase" => vec![status(&state, revision).phase.into_owned()],
                 _ => vec![revision.author.user.clone()],
             };
             if revision.number > first || !selection.matches(values) {
@@ -154,7 +154,7 @@ fn summary(key: &ObjectKey, action: Action) -> ChangedObject {
     let info = key.kind.info();
     ChangedObject {
         api_version: info.api_version(),
-        kind: info.name,
+        kind: info.name.into(),
         namespace: info.namespaced.then(|| key.namespace.clone()),
         name: key.name.clone(),
         action,
@@ -167,7 +167,7 @@ fn status(state: &State, revision: &Revision) -> RevisionStatus {
     let pending = state.history().unconfirmed().get(revision.number);
     let confirm_by = pending.map(|pending| Timestamp::from(pending.deadline));
     RevisionStatus {
-        phase: pending.map_or("Committed", |_| "AwaitingConfirmation"),
+        phase: pending.map_or("Committed", |_| "AwaitingConfirmation").into(),
         confirm_by,
         remaining_seconds: confirm_by.map(|deadline| (deadline.unix_seconds - now().unix_seconds).max(0)),
         message: pending.and_then(|pending| pending.failure.clone()),

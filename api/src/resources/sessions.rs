@@ -54,7 +54,7 @@ pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameter
 /// Handles `GET` on a collection: one page.
 pub(crate) async fn list(server: &Server, target: &Target, parameters: &Parameters) -> Result<Response<Body>, Status> {
     let state = server.state(Freshness::Local).await?;
-    let selection = SessionSelection::read(parameters, target, server.limits.list_page)?.for_watch();
+    let selection = SessionSelection::read(&state, parameters, target, server.limits.list_page)?.for_watch();
     let FoundSessions {
         page,
         silent: unresponsive,
@@ -114,7 +114,7 @@ pub(crate) async fn delete_collection(
     options: DeleteOptions,
 ) -> Result<Response<Body>, Status> {
     let state = server.state(Freshness::Local).await?;
-    let mut selection = SessionSelection::read(parameters, target, server.limits.list_page)?;
+    let mut selection = SessionSelection::read(&state, parameters, target, server.limits.list_page)?;
     let mut ids: Vec<SessionId> = Vec::new();
     let mut closing = Closing::default();
     let mut silent_nodes = BTreeSet::new();

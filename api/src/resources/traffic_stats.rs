@@ -59,6 +59,8 @@ struct Row {
     item: Item,
     problems: Vec<Problem>,
     is_unfiltered: bool,
+    /// The name of an endpoint's server.
+    server: Option<String>,
 }
 
 #[derive(Clone, Copy)]
@@ -118,6 +120,7 @@ async fn page(
             .unwrap_or_default();
         let rows = visible.map(|(key, item)| Row {
             is_unfiltered: matches!(&key, Key::Route(route) if unfiltered.contains(route)),
+            server: server_of(&configured, &key),
             ..Row::new(problems.remove(&key).unwrap_or_default(), key, item)
         });
         select(rows, &selection, after.as_deref())
@@ -166,6 +169,15 @@ async fn page(
     })
     .await?;
     Ok(Listing { items, warnings, next })
+}
+
+fn server_of(state: &State, key: &Key) -> Option<String> {
+    let Key::Endpoint(route, address) = key else {
+        return None;
+    };
+    state
+        .server_name(&format!("{}/{}", route.namespace, route.name), *address)
+        .map(str::to_owned)
 }
 
 /// The rows of a page, with the token of the next.
@@ -226,6 +238,7 @@ impl Row {
             item,
             problems,
             is_unfiltered: false,
+            server: None,
         }
     }
 
@@ -246,9 +259,10 @@ impl Row {
             scope,
             listener,
             route: route.map(|route| format!("{}/{}", route.namespace, route.name)),
-            route_kind: self.item.route_kind.map(|kind| kind.info().name),
+            route_kind: self.item.route_kind.map(|kind| kind.info().name.into()),
             protocol: route.map(|route| route.protocol.into()),
             endpoint,
+            server: self.server.clone(),
         }
     }
 
@@ -267,7 +281,9 @@ impl Row {
             ("spec.protocol", Key::Route(route) | Key::Endpoint(route, _)) => {
                 vec![protocol_name(route.protocol).to_owned()]
             }
-            ("spec.endpoint", Key::Endpoint(_, address)) => vec![address.to_string()],
+            ("spec.endpoint", Key::Endpoint(_, address)) => {
+                [address.to_string()].into_iter().chain(self.server.clone()).collect()
+            }
             ("status.state", _) => vec![label(types::to_json(StatsState::from(self.item.availability)))],
             ("status.unfiltered", _) => vec![self.is_unfiltered.to_string()],
             _ => vec![String::new()],
@@ -290,7 +306,9 @@ impl Row {
         }
         let problems = self.problems.iter().map(|problem| StatsProblem {
             reason: problem.reason.clone(),
-            message: problem.message.clone(),
+            message: problem.explanation.to_string(),
+            cause: problem.explanation.cause.clone(),
+            remedy: problem.explanation.remedy.clone(),
             revision: problem.revision,
         });
         StatsStatus {

@@ -59,7 +59,7 @@ pub(crate) fn record_write(server: &Server, state: &State, caller: &Caller, (ver
     if let Object::Drain(drain) = object {
         return record_drain(server, state, caller, (verb, object, drain));
     }
-    if is_viewed(object.kind()) {
+    if is_viewed(object.kind()) || object.kind() == Kind::Ban {
         let act = match verb {
             Verb::Create => Act::Created,
             Verb::Delete => Act::Deleted,

@@ -1,7 +1,7 @@
 //! Dispatches a request on a resource to its verb.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -22,7 +22,7 @@ use crate::request::caller::Caller;
 use crate::request::table::Current;
 use crate::request::target::Target;
 use crate::request::view::View;
-use crate::resources::{computed, workloads};
+use crate::resources::{computed, servers, workloads};
 use crate::rest::delete::{self, DeleteOptions};
 use crate::rest::{list, patch, user_events, watch, write};
 
@@ -47,7 +47,7 @@ pub(crate) async fn serve(
     };
     let mut response = result.unwrap_or_else(IntoResponse::into_response);
     if let Some(staleness) = server.cluster.staleness() {
-        response::warn(&mut response, &[staleness.warning(clock::now())]);
+        response::warn_of_staleness(&mut response, &staleness.warning(clock::now()));
     }
     metrics::answered(verb, resource, response.status().as_u16(), started.elapsed());
     response
@@ -63,8 +63,12 @@ async fn audited(server: &Arc<Server>, parsed: ParsedRequest, request: Request) 
         user_events::record_denial(server, &target, verb);
         return Err(status);
     }
-    let writes = verb.writes() && !target.resource.is_review();
-    let limit = server.limits.request_timeout;
+    let writes = verb.writes() && !target.resource.is_review() && parsed.parameters.get("dryRun") != Some("All");
+    let wait = match target.drain {
+        true => servers::wait_time(&parsed.parameters)?,
+        false => Duration::ZERO,
+    };
+    let limit = server.limits.request_timeout + wait;
     let result = tokio::time::timeout(limit, handle(server, parsed, request)).await;
     // A proposed write has been audited by now, even if it timed out.
     let was_proposed = target.caller.is_audited();

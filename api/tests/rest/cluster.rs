@@ -237,6 +237,7 @@ impl Cluster for MemoryCluster {
                     old_process_sessions: 0,
                     host_problems: Vec::new(),
                     driver: None,
+                    host_remedies: Default::default(),
                     source_addresses: vec![[10, 0, 0, 1].into(), [10, 0, 0, 2].into()],
                 }),
             };

@@ -42,6 +42,8 @@ const ROWS: &[Row] = &[
     row("exposedservices.guideway.dev", "caevo", "cae"),
     row("effectivepolicies.guideway.dev", "caevo", ""),
     row("problems.guideway.dev", "caevo", ""),
+    // What is written is the subresource `drain`.
+    row("servers.guideway.dev", "caevo", "caeo"),
     row("endpointslices.discovery.k8s.io", "caevo", "cae"),
     row("gatewayclasses.gateway.networking.k8s.io", "caevo", "c"),
     row("gateways.gateway.networking.k8s.io", "caevo", "cae"),
@@ -102,7 +104,7 @@ struct Listed {
     /// `plural.group`, without a sub-resource.
     qualified: String,
     plural: String,
-    subresource: bool,
+    subresource: Option<String>,
     namespaced: bool,
     verbs: Vec<String>,
 }
@@ -154,7 +156,7 @@ async fn every_verb_by_role_and_namespace() {
                     if denied == expected || code == 401 {
                         let scope = namespace.unwrap_or("the cluster");
                         wrong.push(format!(
-                            "{} {verb} {} (status: {}) in {scope}: {code}",
+                            "{} {verb} {} ({:?}) in {scope}: {code}",
                             test_user.name, listed.qualified, listed.subresource
                         ));
                     }
@@ -171,7 +173,6 @@ async fn every_verb_by_role_and_namespace() {
     assert_anonymous_is_rejected(server.address, &listed).await;
 }
 
-/// Creates a namespaced and a cluster-wide user for each role, and one user without a role.
 /// Returns the answer of `auth can-i`. In a namespace, `auth can-i --list` must give the same answer.
 async fn can_list(client: &Client, listed: &Listed, namespace: Option<&str>) -> bool {
     let group = listed.group_version.rsplit_once('/').map_or("", |(group, _)| group);
@@ -200,6 +201,7 @@ async fn can_list(client: &Client, listed: &Listed, namespace: Option<&str>) -> 
     is_allowed
 }
 
+/// Creates a namespaced and a cluster-wide user for each role, and one user without a role.
 async fn test_users(cluster: &MemoryCluster, root: &Client) -> Vec<TestUser> {
     let mut test_users = Vec::new();
     for (role, name) in ROLES.iter().enumerate() {
@@ -267,7 +269,7 @@ async fn listed(root: &Client) -> Vec<Listed> {
                 group_version: group_version.clone(),
                 qualified,
                 plural: plural.to_owned(),
-                subresource: name.contains('/'),
+                subresource: name.split_once('/').map(|(_, part)| part.to_owned()),
                 namespaced: resource["namespaced"] == true,
                 verbs: verbs.map(|verb| verb.as_str().expect("text").to_owned()).collect(),
             });
@@ -293,7 +295,7 @@ fn scopes(listed: &Listed, verb: &str) -> Vec<Option<&'static str>> {
 }
 
 fn is_allowed(test_user: &TestUser, row: &Row, listed: &Listed, verb: &str, namespace: Option<&str>) -> bool {
-    let allowed_roles = if READ.contains(&verb) && !listed.subresource {
+    let allowed_roles = if READ.contains(&verb) && listed.subresource.is_none() {
         row.read
     } else if listed.qualified == "floatingaddresses.guideway.dev" && ["update", "patch"].contains(&verb) {
         "co"
@@ -304,7 +306,7 @@ fn is_allowed(test_user: &TestUser, row: &Row, listed: &Listed, verb: &str, name
         return true;
     }
     let Some(role) = test_user.role else { return false };
-    let by_role = if listed.subresource {
+    let by_role = if listed.subresource.as_deref() == Some("status") {
         // Only `cluster-admin` may access the status subresource.
         ROLES[role] == "cluster-admin"
     } else {
@@ -328,7 +330,11 @@ async fn send_request(client: &Client, listed: &Listed, verb: &str, namespace: O
     } else {
         "not-there"
     };
-    let end = if listed.subresource { "/status" } else { "" };
+    let end = listed
+        .subresource
+        .as_ref()
+        .map(|part| format!("/{part}"))
+        .unwrap_or_default();
     let object = format!("{collection}/{name}{end}");
     let json = [("content-type", "application/merge-patch+json")];
     let (method, path, body) = match verb {

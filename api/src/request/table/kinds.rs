@@ -49,6 +49,7 @@ pub(super) fn columns(resource: &Resource) -> &'static [Column] {
         ("guideway.dev", "Session") => live::SESSION,
         ("guideway.dev", "SessionGroup") => live::SESSION_GROUP,
         ("guideway.dev", "ExposedService") => super::services::EXPOSED_SERVICE,
+        ("guideway.dev", "Server") => super::services::SERVER,
         ("guideway.dev", "Problem") => super::services::PROBLEM,
         ("guideway.dev", "Pool") => live::POOL,
         ("guideway.dev", "TrafficStats") => super::traffic::TRAFFIC_STATS,

@@ -243,6 +243,11 @@ pub(super) static DRAIN: &[Column] = &[
             socket(&endpoint["ip"], &endpoint["port"])
         } else if backend.is_object() {
             format!("Backend/{}/{}", plain(&backend["namespace"]), plain(&backend["name"]))
+        } else if let server @ Value::Object(_) = &target["server"] {
+            match server["namespace"].as_str() {
+                Some(namespace) => format!("Server/{namespace}/{}", plain(&server["name"])),
+                None => format!("Server/{}", plain(&server["name"])),
+            }
         } else {
             format!("Node/{}", plain(&target["node"]["name"]))
         })

@@ -1,4 +1,4 @@
-//! The columns of `ExposedService` and `Problem`.
+//! The columns of `ExposedService`, `Server` and `Problem`.
 
 use serde_json::Value;
 
@@ -16,6 +16,21 @@ pub(super) static EXPOSED_SERVICE: &[Column] = &[
         short_list(items(object, "/spec/endpoints").map(plain))
     }),
     column("Phase", "Whether it serves.", |object| text(object, "/status/phase")),
+];
+
+pub(super) static SERVER: &[Column] = &[
+    column("Endpoints", "Its addresses and ports.", |object| {
+        short_list(items(object, "/spec/endpoints").map(|endpoint| plain(&endpoint["address"])))
+    }),
+    column("Health", "Whether it passes its health checks.", |object| {
+        text(object, "/status/health")
+    }),
+    column("Sessions", "Open sessions.", |object| {
+        Value::from(plain(&object["status"]["sessions"]))
+    }),
+    column("Drain", "The phase of its drain.", |object| {
+        text(object, "/status/drain/phase")
+    }),
 ];
 
 pub(super) static PROBLEM: &[Column] = &[

@@ -1,6 +1,6 @@
 //! The columns that say whether a route's connections survive the loss of their node.
 
-use guideway_status::condition::{ACCEPTED, RESOLVED_REFS, SURVIVES_NODE_LOSS};
+use guideway_status::condition::{ACCEPTED, PROXIED_CONNECTIONS, RESOLVED_REFS, SURVIVES_NODE_LOSS};
 use serde_json::Value;
 
 use super::Column;
@@ -24,8 +24,8 @@ pub(super) const SURVIVAL_REASON: Column = wide(
         let message = failed.and_then(|found| found["message"].as_str());
         let proxied = || is_proxied(route).then_some("the forwarding mode is Proxy; use Auto");
         let exception = || {
-            let mut messages = conditions(route, SURVIVES_NODE_LOSS).filter_map(|found| found["message"].as_str());
-            messages.find_map(|message| Some(message.split_once("; ")?.1))
+            let partial = conditions(route, SURVIVES_NODE_LOSS).filter(|found| found["reason"] == "Partial");
+            (partial.chain(conditions(route, PROXIED_CONNECTIONS))).find_map(|found| found["message"].as_str())
         };
         Value::from(message.or_else(exception).or_else(proxied).unwrap_or_default())
     },

@@ -1,5 +1,7 @@
 //! The columns of `TrafficStats` and `ClosedSession`.
 
+use std::time::Duration;
+
 use serde_json::Value;
 
 use super::Column;
@@ -67,6 +69,23 @@ pub(super) static CLOSED_SESSION: &[Column] = &[
     }),
     wide("Source", "The address that the endpoint saw as its client.", |object| {
         text(object, "/status/sourceAddress")
+    }),
+    column("Time", "When the session ended.", |object| {
+        text(object, "/status/closedAt")
+    }),
+    column("Duration", "Time from the accept to the end.", |object| {
+        let took = object["status"]["durationMilliseconds"].as_u64();
+        Value::from(format!("{:?}", Duration::from_millis(took.unwrap_or_default())))
+    }),
+    column("Response", "The longest response time of the endpoint.", |object| {
+        let took = object["status"]["performance"]["responseMicroseconds"].as_u64();
+        Value::from(took.map_or_else(
+            || "<none>".to_owned(),
+            |took| format!("{:.1?}", Duration::from_micros(took)),
+        ))
+    }),
+    wide("Server", "Name of the endpoint's server.", |object| {
+        text(object, "/spec/server")
     }),
 ];
 

@@ -6,7 +6,7 @@ use guideway_expose::LABEL;
 use guideway_resources::{Kind, Object};
 use guideway_state::{Command, State, serving};
 
-use super::{Item, Write, applied};
+use super::{Item, Origin, Write, applied};
 use crate::auth::authorization;
 use crate::catalog::Verb;
 use crate::resources::rollbacks::target_of;
@@ -45,6 +45,7 @@ pub(super) fn find(state: &State, items: &[Item], writes: &[Write]) -> (Vec<Item
                 kind: key.kind,
                 manifest: None,
                 is_recreated: false,
+                origin: Origin::Manifest,
             });
         } else if may(Verb::Get) {
             warnings.push(format!(

@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use axum::http::{HeaderMap, Response, StatusCode};
-use guideway_expose::{APPLY_MANAGER, Error, KINDS, MANAGER, Plan, Spec};
+use guideway_expose::{APPLY_MANAGER, DASHBOARD_MANAGER, Error, MANAGER, Plan, Spec};
 use guideway_resources::object::FieldValidation;
 use guideway_resources::validation::{Cause, CauseReason};
 use guideway_resources::{Kind, Object, ObjectKey};
@@ -10,7 +10,7 @@ use guideway_state::State;
 use guideway_status::condition::enumerate;
 use serde_json::{Value, json};
 
-use super::{encode, own_objects, readable, status};
+use super::{encode, foreign_objects, status, stored_objects};
 use crate::context::Server;
 use crate::http::blocking::blocking;
 use crate::http::body::Payload;
@@ -51,7 +51,7 @@ pub(super) async fn write(
     let _guard = server.lock_object(&key).await;
     for _ in 0..MAX_ATTEMPTS {
         let state = server.state(Freshness::Linearizable).await?;
-        let mut stored = readable(&state, target, own_objects(&state, target, writer.name))?;
+        let mut stored = stored_objects(&state, target, writer.name)?;
         let is_new = guideway_expose::describe(writer.name, &stored).is_none();
         if !is_new && target.name.is_none() {
             return Err(Status::already_exists(&target.resource, writer.name));
@@ -98,7 +98,7 @@ pub(super) async fn delete(
     let mut writer = Writer::new(server, target, target.name(), parameters, headers)?;
     writer.parameters.dry_run = options.dry_run;
     let state = server.state(Freshness::Linearizable).await?;
-    let stored = readable(&state, target, own_objects(&state, target, writer.name))?;
+    let stored = stored_objects(&state, target, writer.name)?;
     if stored.is_empty() {
         return Err(Status::not_found(&target.resource, writer.name));
     }
@@ -118,7 +118,7 @@ pub(super) async fn delete(
 }
 
 /// Refuses to pick among address pools by their names: one may be public, and the other private.
-fn check_address_pool(state: &State, gateway: &ObjectKey, plan: &Plan) -> Result<(), Cause> {
+pub(in crate::resources) fn check_address_pool(state: &State, gateway: &ObjectKey, plan: &Plan) -> Result<(), Cause> {
     let wanted = plan.objects.iter().find(|object| object["kind"] == "Gateway");
     let takes_any = match (
         wanted.and_then(|gateway| gateway["spec"]["addresses"].as_array()),
@@ -190,20 +190,8 @@ impl<'a> Writer<'a> {
 
     /// Plans a request against the service's objects, and those of other owners whose names it may need.
     async fn plan(&self, state: &State, received: &Received<'_>, mut stored: Vec<Value>) -> Result<Plan, Status> {
-        let all = KINDS
-            .into_iter()
-            .flat_map(|kind| state.list(kind, self.target.namespace.as_deref(), None));
-        for object in all.filter(|object| guideway_expose::may_belong(self.name, &object.meta().name)) {
-            let meta = object.meta();
-            if meta
-                .labels
-                .get(guideway_expose::LABEL)
-                .is_none_or(|label| label != self.name)
-            {
-                stored.push(json!({"kind": object.kind().info().name, "metadata": {"name": meta.name}}));
-            }
-        }
         let (namespace, name) = (self.target.namespace.clone().unwrap_or_default(), self.name.to_owned());
+        stored.extend(foreign_objects(state, &namespace, &name));
         let spec = received.body["spec"].clone();
         let plan = blocking(move || guideway_expose::plan(&namespace, &name, &spec, &stored)).await?;
         plan.map_err(|error| match error {
@@ -227,13 +215,19 @@ impl<'a> Writer<'a> {
         if let Some(backend) = stored
             .iter()
             .find(|one| one["kind"] == "Backend" && one["metadata"]["name"] == self.name)
+            && objects[0]["kind"] == "Backend"
         {
             objects[0]["metadata"]["resourceVersion"] = backend["metadata"]["resourceVersion"].clone();
         }
         let spec = || ChangeSetSpec {
             objects: objects.clone(),
             deletions: json!(plan.deletions),
-            force_managers: json!(plan.is_exported.then_some([APPLY_MANAGER])),
+            force_managers: json!(Vec::from_iter(
+                plan.is_exported
+                    .then_some(APPLY_MANAGER)
+                    .into_iter()
+                    .chain([DASHBOARD_MANAGER])
+            )),
             ..ChangeSetSpec::default()
         };
         let tried = self.submit(spec(), true).await;
@@ -263,7 +257,7 @@ impl<'a> Writer<'a> {
             dry_run,
             ..self.parameters.clone()
         };
-        change_sets::submit(self.server, self.target, &parameters, &set.named_by_kind()).await
+        change_sets::submit(self.server, self.target, &parameters, &set.named_by_kind().of_service()).await
     }
 
     fn status(&self, plan: Plan, change: ChangeSetStatus, objects: &[Value]) -> ServiceStatus {

@@ -51,9 +51,9 @@ pub(super) fn entry(node: &str, event: &TraceEvent) -> EventEntry {
         protocol: event.protocol.into(),
         client: event.client.to_string(),
         forwarding: event.mode.map(|mode| match mode {
-            ForwardingMode::Nat => "NAT",
-            ForwardingMode::DirectReturn => "DirectReturn",
-            ForwardingMode::Proxy | ForwardingMode::Auto => "Proxy",
+            ForwardingMode::Nat => "NAT".into(),
+            ForwardingMode::DirectReturn => "DirectReturn".into(),
+            ForwardingMode::Proxy | ForwardingMode::Auto => "Proxy".into(),
         }),
         listener: event.listener.as_deref().map(ListenerRef::from),
         route: event.route.as_deref().map(str::to_owned),
@@ -81,7 +81,7 @@ pub(super) fn entry(node: &str, event: &TraceEvent) -> EventEntry {
 
 fn packet(packet: Packet) -> PacketEntry {
     PacketEntry {
-        from: side(packet.from),
+        from: side(packet.from).into(),
         kind: match packet.kind {
             PacketKind::Segment(flags) => {
                 let set = TCP_FLAGS.iter().filter(|(bit, _)| flags & bit != 0);

@@ -10,7 +10,7 @@ use crate::resources::types::pool::{PoolForwarding, ReturnPath};
 
 /// `None` for a proxied pool. An endpoint that is leaving may still have the settings of an older policy, and does not
 /// count.
-pub(super) fn of(pool: &Pool, addresses: &BTreeSet<IpAddr>) -> Option<PoolForwarding> {
+pub(super) fn of(pool: &Pool, addresses: &BTreeSet<IpAddr>, sources: &[IpAddr]) -> Option<PoolForwarding> {
     let mut modes = pool.entries.iter().filter_map(|entry| match entry {
         Entry::Endpoint {
             upstream,
@@ -19,8 +19,17 @@ pub(super) fn of(pool: &Pool, addresses: &BTreeSet<IpAddr>) -> Option<PoolForwar
         } if *state != EndpointPhase::Leaving => Some(upstream.settings.forwarding),
         Entry::Endpoint { .. } | Entry::Reject { .. } => None,
     });
+    let mode = modes.find(|mode| *mode != ForwardingMode::Proxy)?;
+    // A listener's address is the source in a family without source addresses.
+    let own = addresses
+        .iter()
+        .filter(|address| sources.iter().all(|source| source.is_ipv4() != address.is_ipv4()));
     Some(PoolForwarding {
-        mode: modes.find(|mode| *mode != ForwardingMode::Proxy)?,
+        mode,
+        source_addresses: match mode {
+            ForwardingMode::DirectReturn => Vec::new(),
+            _ => sources.iter().chain(own).copied().collect(),
+        },
         addresses: addresses.iter().copied().collect(),
     })
 }

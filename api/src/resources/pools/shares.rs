@@ -101,7 +101,7 @@ impl Shares {
             rejected: rejected.collect(),
             generation,
             prepared_generation,
-            load_balancer: pool.balancing.algorithm.name(),
+            load_balancer: pool.balancing.algorithm.name().into(),
             notes: balancing_notes(pool),
         }
     }

@@ -23,7 +23,7 @@ use crate::resources::revisions::{decrypted_if_possible, difference};
 use crate::resources::types::revision::RollbackStatus;
 
 /// Objects in one rollback; a larger one is refused with 422. Every node applies them while other writes wait.
-const MAX_OBJECTS: usize = 5000;
+const MAX_OBJECTS: usize = 15_000;
 
 /// The revision numbers in a Rollback's `spec`.
 #[derive(Clone, Copy)]

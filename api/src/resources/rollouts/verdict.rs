@@ -32,7 +32,7 @@ pub(super) fn of_object(
     let problems = serving::object_problems(state, key);
     let mut configured = problems.iter().filter(|problem| !problem.is_observed);
     if let Some(problem) = configured.find(|problem| problem.is_down || !is_known(&problem.reason)) {
-        return Verdict::Failed(problem.message.clone());
+        return Verdict::Failed(problem.explanation.to_string());
     }
     if object.probe && !nodes.is_empty() {
         if nodes.iter().all(|node| node.probe != Some(Ok(()))) {

@@ -30,7 +30,13 @@ pub(super) fn add_details(
                 .and_then(|(((_, pool), plan), position)| {
                     let drained = draining_endpoint(pool, position)
                         .filter(|_| u64::from(position.generation) == plan.generation)?;
-                    Some(state.is_draining(drained)?.metadata.name.clone())
+                    Some(
+                        state
+                            .is_draining(detail.row.route_namespace(), drained)?
+                            .metadata
+                            .name
+                            .clone(),
+                    )
                 });
             choice.drain = drain.filter(|_| reason == Why::Leaving);
         }

@@ -97,6 +97,10 @@ fn object(state: &State, target: &Target, id: SessionId, row: &SessionRow, mut s
         route: Some(row.route.to_string()).filter(|route| !route.is_empty()),
         peer: row.peer,
         endpoint: row.endpoint,
+        server: row
+            .endpoint
+            .and_then(|endpoint| state.server_name(&row.route, endpoint))
+            .map(str::to_owned),
         sni: row.sni.as_deref().map(str::to_owned),
         alpn: row.alpn.as_deref().map(str::to_owned),
         forwarding: Some(row.forwarding()).filter(|mode| *mode != ForwardingMode::Proxy),
@@ -117,7 +121,7 @@ fn status(row: &SessionRow) -> SessionStatus {
         packets_from_endpoint: (packets && sees_replies).then_some(row.packets[1]),
         choice: row.why.map(|reason| EndpointChoice {
             reason: reason.into(),
-            message: describe_choice(reason),
+            message: describe_choice(reason).into(),
             generation: None,
             row: None,
             drain: None,

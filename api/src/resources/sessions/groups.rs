@@ -56,8 +56,8 @@ struct Sums {
 pub(crate) async fn find(server: &Server, target: &Target, parameters: &Parameters) -> Result<Listing, Status> {
     let by = read(parameters.get("groupBy").unwrap_or(DEFAULT))?;
     let limit = parameters.limit()?.unwrap_or(MAX_GROUPS).min(MAX_GROUPS);
-    let selection = SessionSelection::read(parameters, target, MAX_GROUPS)?;
     let state = server.state(Freshness::Local).await?;
+    let selection = SessionSelection::read(&state, parameters, target, MAX_GROUPS)?;
     let snapshot = server.session_cache.snapshot(&server.cluster).await;
     let mut warnings = session_cache::missing(&state, &snapshot);
     let target = target.clone();

@@ -52,15 +52,21 @@ pub(super) struct SessionSelection {
 
 impl SessionSelection {
     /// Reads the parameters of a list or of a delete of a collection.
-    pub(super) fn read(parameters: &Parameters, target: &Target, max: usize) -> Result<SessionSelection, Status> {
+    pub(super) fn read(
+        state: &State,
+        parameters: &Parameters,
+        target: &Target,
+        max: usize,
+    ) -> Result<SessionSelection, Status> {
         let selector = parameters.get("fieldSelector").unwrap_or_default();
         let (names, fields): (Vec<&str>, Vec<&str>) =
             split_unescaped(selector).partition(|term| field_of(term).trim() == NAME);
         let names =
             terms(&names.join(","), &[NAME]).map_err(|error| bad_parameter("fieldSelector", &error.to_string()))?;
         let fields: Vec<String> = fields.into_iter().map(renamed).collect();
-        let mut filter =
-            SessionFilter::parse(&fields.join(",")).map_err(|cause| invalid_query("fieldSelector", &cause))?;
+        let servers = |name: &str| state.server_match(target.namespace.as_deref(), name);
+        let mut filter = SessionFilter::parse_with(&fields.join(","), &servers)
+            .map_err(|cause| invalid_query("fieldSelector", &cause))?;
         for (name, test) in PARAMETERS {
             if let Some(value) = parameters.get(name) {
                 let parsed = SessionFilter::parse(&format!("{test}{}", escaped(value)));

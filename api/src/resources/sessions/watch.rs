@@ -50,7 +50,8 @@ pub(crate) async fn watch(
         server.admit_watch(&target.caller)?,
         server.admit_session_watch(&target.caller)?,
     ];
-    let selection = SessionSelection::read(parameters, target, CHUNK)?.named(target.name.as_deref());
+    let state = server.state(Freshness::Local).await?;
+    let selection = SessionSelection::read(&state, parameters, target, CHUNK)?.named(target.name.as_deref());
     if let Some(field) = selection.filter().changing_field() {
         return Err(Status::bad_request(format!(
             "a watch cannot select by {field}, because changes to it produce no events: remove the selector, or list \

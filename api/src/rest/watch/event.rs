@@ -161,6 +161,7 @@ mod tests {
             namespace: None,
             name: None,
             status: false,
+            drain: false,
             view: View::default(),
             current: crate::request::table::Current::default(),
             caller: Arc::new(crate::request::caller::Caller::anonymous(None)),

@@ -6,24 +6,24 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 /// One step. All steps of a switchover have the same `metadata.name`.
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub(crate) struct SwitchoverSpec {
+pub struct SwitchoverSpec {
     /// Name of a Backend with `singleWriter`.
     #[schemars(with = "String")]
-    pub(crate) backend: Value,
+    pub backend: Value,
     /// `Start` holds new connections, and `Fence` closes the writer's. `Finish` lets the next epoch open with the wanted writer, and
     /// `Cancel` with any eligible endpoint. A switchover ends five seconds after its last step, so repeat `Fence` or `Finish` meanwhile.
     #[schemars(with = "String")]
-    pub(crate) step: Value,
+    pub step: Value,
     /// With `Start`, the next writer as `ADDRESS:PORT`. Default: any endpoint but the current writer.
     #[schemars(with = "Option<String>")]
-    pub(crate) to: Value,
+    pub to: Value,
 }
 
 /// The result of the step.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct SwitchoverResult {
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct SwitchoverResult {
     /// The Backend's `status.writer` after it.
-    pub(crate) writer: Option<WriterStatus>,
+    pub writer: Option<WriterStatus>,
 }

@@ -1,119 +1,120 @@
 //! Wire types of `EndpointHealth`.
 
+use std::borrow::Cow;
 use std::net::SocketAddr;
 
 use guideway_plan::health::EjectionCause;
 use guideway_resources::meta::Timestamp;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// The cluster health status of one endpoint of a route with health checks. The endpoint is up until a majority of live
 /// nodes report it down.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct HealthBody {
+pub struct HealthBody {
     /// The endpoint, its route and its health check.
-    pub(crate) spec: HealthSpec,
+    pub spec: HealthSpec,
     /// The cluster health status, and the vote of each node.
-    pub(crate) status: HealthStatus,
+    pub status: HealthStatus,
 }
 
 /// The endpoint, its route and its health check.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct HealthSpec {
+pub struct HealthSpec {
     /// namespace/name of the route.
-    pub(crate) route: String,
+    pub route: String,
     /// Kind of the route.
-    pub(crate) route_kind: &'static str,
+    pub route_kind: Cow<'static, str>,
     /// address:port of the endpoint.
-    pub(crate) endpoint: SocketAddr,
+    pub endpoint: SocketAddr,
     /// The health check that every node runs. A Passive check has only a type.
-    pub(crate) check: HealthCheck,
+    pub check: HealthCheck,
 }
 
 /// A health check.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct HealthCheck {
+pub struct HealthCheck {
     /// Type of the health check.
     #[serde(rename = "type")]
-    pub(crate) kind: &'static str,
+    pub kind: Cow<'static, str>,
     /// address:port that probes are sent to.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) target: Option<SocketAddr>,
+    pub target: Option<SocketAddr>,
     /// Interval between probes while the status is stable, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) interval_ms: Option<u64>,
+    pub interval_ms: Option<u64>,
     /// Timeout of a probe, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) timeout_ms: Option<u64>,
+    pub timeout_ms: Option<u64>,
     /// Consecutive failed probes that mark the endpoint down.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) unhealthy_threshold: Option<u32>,
+    pub unhealthy_threshold: Option<u32>,
     /// Consecutive successful probes that mark the endpoint up.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) healthy_threshold: Option<u32>,
+    pub healthy_threshold: Option<u32>,
 }
 
 /// The cluster health status.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct HealthStatus {
+pub struct HealthStatus {
     /// The status according to a majority of live nodes.
-    pub(crate) health: Health,
+    pub health: Health,
     /// Whether the endpoint receives new sessions of the route. A down endpoint does only if too few are up.
-    pub(crate) takes_sessions: bool,
+    pub takes_sessions: bool,
     /// Why the endpoint is down, as reported by one of the nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) reason: Option<String>,
+    pub reason: Option<String>,
     /// Time of the last status change; absent if the status never changed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) since: Option<Timestamp>,
+    pub since: Option<Timestamp>,
     /// Earliest time at which the endpoint is up again, if only flap damping keeps it down.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) returns_at: Option<Timestamp>,
+    pub returns_at: Option<Timestamp>,
     /// Flap count: how many times in a row the endpoint went down soon after coming up.
-    pub(crate) relapses: u32,
+    pub relapses: u32,
     /// The percentage of its weight that the endpoint's agent asks for; 0 means draining. Absent without an agent check.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) weight_percent: Option<u16>,
+    pub weight_percent: Option<u16>,
     /// The vote of each live node.
-    pub(crate) nodes: Vec<NodeHealth>,
+    pub nodes: Vec<NodeHealth>,
 }
 
 /// Cluster health status.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
-pub(crate) enum Health {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum Health {
     Up,
     Down,
 }
 
 /// The vote of one live node.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct NodeHealth {
+pub struct NodeHealth {
     /// Name of the node.
-    pub(crate) name: String,
+    pub name: String,
     /// Up or Down if the node has voted. Otherwise NoObjection while the endpoint is up, and Unknown while it is down.
-    pub(crate) vote: HealthVote,
+    pub vote: HealthVote,
     /// Time of the vote.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) since: Option<Timestamp>,
+    pub since: Option<Timestamp>,
     /// Reason for the vote.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) reason: Option<String>,
+    pub reason: Option<String>,
     /// Present while passive health checks on this node have ejected the endpoint. Omitted in lists and watches.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) ejected: Option<NodeEjection>,
+    pub ejected: Option<NodeEjection>,
     /// Result of the node's last probe. Omitted in lists and watches.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) last_probe: Option<ProbeResult>,
+    pub last_probe: Option<ProbeResult>,
 }
 
 /// The vote of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
-pub(crate) enum HealthVote {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum HealthVote {
     Up,
     Down,
     NoObjection,
@@ -121,18 +122,18 @@ pub(crate) enum HealthVote {
 }
 
 /// An ejection by passive health checks.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct NodeEjection {
+pub struct NodeEjection {
     /// The kind of failure that caused the ejection.
-    pub(crate) reason: EjectionReason,
+    pub reason: EjectionReason,
     /// Remaining ejection time, in milliseconds.
-    pub(crate) left_ms: u64,
+    pub left_ms: u64,
 }
 
 /// The cause of an ejection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
-pub(crate) enum EjectionReason {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum EjectionReason {
     NotAccepting,
     Resetting,
     OftenFailing,
@@ -149,16 +150,16 @@ impl From<EjectionCause> for EjectionReason {
 }
 
 /// The result of a probe.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct ProbeResult {
+pub struct ProbeResult {
     /// Whether the probe succeeded.
-    pub(crate) passed: bool,
+    pub passed: bool,
     /// Duration of the probe, in microseconds.
-    pub(crate) took_us: u64,
+    pub took_us: u64,
     /// Time since the probe finished, in milliseconds.
-    pub(crate) age_ms: u64,
+    pub age_ms: u64,
     /// Why the probe failed or could not be sent.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) reason: Option<String>,
+    pub reason: Option<String>,
 }

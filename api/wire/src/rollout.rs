@@ -4,49 +4,49 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The change to verify. A ChangeSet returns it as status.rollout.
-#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct RolloutSpec {
+pub struct RolloutSpec {
     /// Raft log index of the change.
-    pub(crate) index: u64,
+    pub index: u64,
     /// The written objects and the affected routes, at most 2000.
     #[serde(default)]
-    pub(crate) objects: Vec<RolloutObject>,
+    pub objects: Vec<RolloutObject>,
     /// Check only the configuration and the listeners, without probing endpoints or observing traffic.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) skip_traffic: bool,
+    pub skip_traffic: bool,
 }
 
 /// An object that must be in force; a route must also serve.
-#[derive(Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(crate) struct RolloutObject {
+pub struct RolloutObject {
     /// Kind of the object.
-    pub(crate) kind: String,
+    pub kind: String,
     /// Namespace of the object.
-    pub(crate) namespace: String,
+    pub namespace: String,
     /// Name of the object.
-    pub(crate) name: String,
+    pub name: String,
     /// Whether one of its endpoints must pass a probe.
     #[serde(default)]
-    pub(crate) probe: bool,
+    pub probe: bool,
     /// Reasons of the problems that it had before the change; they do not fail the rollout.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) known_problems: Vec<String>,
+    pub known_problems: Vec<String>,
 }
 
 /// The state of the rollout.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct RolloutStatus {
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RolloutStatus {
     /// Progressing until every live node has applied the change; then Complete or Failed.
-    pub(crate) phase: RolloutPhase,
+    pub phase: RolloutPhase,
     /// The pending steps, or the failures.
-    pub(crate) messages: Vec<String>,
+    pub messages: Vec<String>,
 }
 
 /// The phase of a rollout.
-#[derive(Clone, Copy, Serialize, JsonSchema)]
-pub(crate) enum RolloutPhase {
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub enum RolloutPhase {
     Progressing,
     Complete,
     Failed,

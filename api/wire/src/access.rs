@@ -5,150 +5,150 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
-use super::from_json;
+use crate::from_json;
 
 /// The action to check. Exactly one of resourceAttributes and nonResourceAttributes must be set.
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct SelfAccessSpec {
+pub struct SelfAccessSpec {
     /// An action on a resource.
     #[serde(deserialize_with = "object")]
-    pub(crate) resource_attributes: Option<ResourceAction>,
+    pub resource_attributes: Option<ResourceAction>,
     /// An action on a non-resource URL.
     #[serde(deserialize_with = "object")]
-    pub(crate) non_resource_attributes: Option<NonResourceAction>,
+    pub non_resource_attributes: Option<NonResourceAction>,
 }
 
 /// The action to check, and the user or groups to check it for.
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct SubjectAccessSpec {
+pub struct SubjectAccessSpec {
     /// An action on a resource.
     #[serde(deserialize_with = "object")]
-    pub(crate) resource_attributes: Option<ResourceAction>,
+    pub resource_attributes: Option<ResourceAction>,
     /// An action on a non-resource URL.
     #[serde(deserialize_with = "object")]
-    pub(crate) non_resource_attributes: Option<NonResourceAction>,
+    pub non_resource_attributes: Option<NonResourceAction>,
     /// Name of the user.
     #[serde(deserialize_with = "string")]
-    pub(crate) user: String,
+    pub user: String,
     /// Groups of the user.
     #[serde(deserialize_with = "strings")]
-    pub(crate) groups: Vec<String>,
+    pub groups: Vec<String>,
 }
 
 /// An action on a resource.
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct ResourceAction {
+pub struct ResourceAction {
     /// Verb such as get; * means all.
     #[serde(deserialize_with = "string")]
-    pub(crate) verb: String,
+    pub verb: String,
     /// API group.
     #[serde(deserialize_with = "string")]
-    pub(crate) group: String,
+    pub group: String,
     /// API version; ignored.
     #[serde(rename = "version", deserialize_with = "string")]
     _version: String,
     /// Plural name of the resource.
     #[serde(deserialize_with = "string")]
-    pub(crate) resource: String,
+    pub resource: String,
     /// Subresource such as status.
     #[serde(deserialize_with = "string")]
-    pub(crate) subresource: String,
+    pub subresource: String,
     /// Namespace; empty for all namespaces and for cluster-scoped resources.
     #[serde(deserialize_with = "string")]
-    pub(crate) namespace: String,
+    pub namespace: String,
     /// Name of the object; empty for all objects.
     #[serde(deserialize_with = "string")]
-    pub(crate) name: String,
+    pub name: String,
 }
 
 /// An action on a non-resource URL.
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct NonResourceAction {
+pub struct NonResourceAction {
     /// HTTP method in lower case.
     #[serde(deserialize_with = "string")]
-    pub(crate) verb: String,
+    pub verb: String,
     /// URL path such as /metrics.
     #[serde(deserialize_with = "string")]
-    pub(crate) path: String,
+    pub path: String,
 }
 
 /// The authorization decision.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct AccessStatus {
+pub struct AccessStatus {
     /// Whether the action is allowed.
-    pub(crate) allowed: bool,
+    pub allowed: bool,
     /// The binding and role that allow it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) reason: Option<String>,
+    pub reason: Option<String>,
 }
 
 /// The namespace to list rules for.
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct RulesSpec {
+pub struct RulesSpec {
     /// Name of the namespace.
     #[serde(deserialize_with = "string")]
-    pub(crate) namespace: String,
+    pub namespace: String,
 }
 
 /// The RBAC rules that apply to the caller.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct RulesStatus {
+pub struct RulesStatus {
     /// Rules on resources.
-    pub(crate) resource_rules: Vec<ResourceRule>,
+    pub resource_rules: Vec<ResourceRule>,
     /// Rules on non-resource URLs.
-    pub(crate) non_resource_rules: Vec<NonResourceRule>,
+    pub non_resource_rules: Vec<NonResourceRule>,
     /// Whether rules are missing; always false.
-    pub(crate) incomplete: bool,
+    pub incomplete: bool,
 }
 
 /// A rule on resources.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct ResourceRule {
+pub struct ResourceRule {
     /// Allowed verbs.
-    pub(crate) verbs: Vec<String>,
+    pub verbs: Vec<String>,
     /// API groups.
-    pub(crate) api_groups: Vec<String>,
+    pub api_groups: Vec<String>,
     /// Resources.
-    pub(crate) resources: Vec<String>,
+    pub resources: Vec<String>,
     /// Object names; empty means all.
-    pub(crate) resource_names: Vec<String>,
+    pub resource_names: Vec<String>,
 }
 
 /// A rule on non-resource URLs.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct NonResourceRule {
+pub struct NonResourceRule {
     /// Allowed HTTP methods.
-    pub(crate) verbs: Vec<String>,
+    pub verbs: Vec<String>,
     /// URL paths.
     #[serde(rename = "nonResourceURLs")]
-    pub(crate) non_resource_urls: Vec<String>,
+    pub non_resource_urls: Vec<String>,
 }
 
 /// The result of authentication.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct SelfSubjectStatus {
+pub struct SelfSubjectStatus {
     /// The authenticated user.
-    pub(crate) user_info: UserInfo,
+    pub user_info: UserInfo,
 }
 
 /// A user.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct UserInfo {
+pub struct UserInfo {
     /// Name of the user.
-    pub(crate) username: String,
+    pub username: String,
     /// Groups of the user.
-    pub(crate) groups: Vec<String>,
+    pub groups: Vec<String>,
 }
 
 /// A value of another type counts as the empty string.

@@ -1,64 +1,66 @@
 //! Wire types of `Event`.
 
+use std::borrow::Cow;
+
 use guideway_resources::meta::Timestamp;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// A cluster event or a user action. Each node keeps the last 1024 of each.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct EventBody {
+pub struct EventBody {
     /// The object that the event is about.
-    pub(crate) involved_object: InvolvedObject,
+    pub involved_object: InvolvedObject,
     /// Normal, or Warning if the event may need attention.
     #[serde(rename = "type")]
-    pub(crate) severity: EventType,
+    pub severity: EventType,
     /// Machine-readable reason. See docs/reference/api.md, and docs/reference/diagnosis.md for the reasons of diagnoses.
-    pub(crate) reason: String,
+    pub reason: String,
     /// Human-readable description.
-    pub(crate) message: String,
+    pub message: String,
     /// The component that reported the event.
-    pub(crate) source: EventSource,
+    pub source: EventSource,
     /// Qualified name of the component that reported the event.
-    pub(crate) reporting_component: &'static str,
+    pub reporting_component: Cow<'static, str>,
     /// Always empty.
-    pub(crate) reporting_instance: &'static str,
+    pub reporting_instance: Cow<'static, str>,
     /// Number of times the event occurred.
-    pub(crate) count: u64,
+    pub count: u64,
     /// Time of the first occurrence.
-    pub(crate) first_timestamp: Timestamp,
+    pub first_timestamp: Timestamp,
     /// Time of the last occurrence.
-    pub(crate) last_timestamp: Timestamp,
+    pub last_timestamp: Timestamp,
 }
 
 /// Reference to an object.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct InvolvedObject {
+pub struct InvolvedObject {
     /// API group and version of the object.
-    pub(crate) api_version: String,
+    pub api_version: String,
     /// Kind of the object.
-    pub(crate) kind: String,
+    pub kind: String,
     /// Name of the object.
-    pub(crate) name: String,
+    pub name: String,
     /// UID of the object.
-    pub(crate) uid: String,
+    pub uid: String,
     /// Namespace of the object; absent if it is cluster-scoped.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) namespace: Option<String>,
+    pub namespace: Option<String>,
 }
 
 /// Severity of an event.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
-pub(crate) enum EventType {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum EventType {
     Normal,
     Warning,
 }
 
 /// A reporting component.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct EventSource {
+pub struct EventSource {
     /// Always guideway.
-    pub(crate) component: &'static str,
+    pub component: Cow<'static, str>,
 }

@@ -1,60 +1,62 @@
 //! Wire types of `PacketTrace`.
 
+use std::borrow::Cow;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{ChoiceReason, ListenerRef, TransportProtocol};
+use crate::{ChoiceReason, ListenerRef, TransportProtocol};
 
 /// The traffic to follow. Repeat the request with the same metadata.name within 15 seconds, or the trace ends.
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct TraceSpec {
+pub struct TraceSpec {
     /// Address or CIDR of the client.
-    pub(crate) client: String,
+    pub client: String,
     /// address:port that the client sends to.
-    pub(crate) to: String,
+    pub to: String,
     /// TCP or UDP; both if absent.
-    pub(crate) protocol: Option<String>,
+    pub protocol: Option<String>,
     /// Follow only the routes of this namespace. The caller must be allowed to watch sessions there, or in all namespaces if it is absent.
-    pub(crate) namespace: Option<String>,
+    pub namespace: Option<String>,
     /// Leave out data and acknowledgements that are forwarded as usual.
-    pub(crate) skip_data: bool,
+    pub skip_data: bool,
     /// status.continue of the last response. Without it, its events are returned again.
     #[serde(rename = "continue")]
-    pub(crate) continue_token: String,
+    pub continue_token: String,
     /// End the trace after this response.
-    pub(crate) stop: bool,
+    pub stop: bool,
 }
 
 /// The trace events since the last response.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct TraceStatus {
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct TraceStatus {
     /// The events of all nodes, ordered by time.
-    pub(crate) events: Vec<EventEntry>,
+    pub events: Vec<EventEntry>,
     /// Every member of the cluster.
-    pub(crate) nodes: Vec<NodeEntry>,
+    pub nodes: Vec<NodeEntry>,
     /// spec.continue of the next request.
     #[serde(rename = "continue")]
-    pub(crate) continue_token: String,
+    pub continue_token: String,
 }
 
 /// One node's part in the trace.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct NodeEntry {
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct NodeEntry {
     /// Name of the node.
-    pub(crate) name: String,
+    pub name: String,
     /// Whether it traces. The events of a node in another state than Tracing are missing or incomplete.
-    pub(crate) state: NodeState,
+    pub state: NodeState,
     /// Why it is not in the state Tracing.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) message: Option<String>,
+    pub message: Option<String>,
     /// Events that it has lost since the last response, because they came faster than they were read.
-    pub(crate) lost: u64,
+    pub lost: u64,
 }
 
 /// The state of a trace on one node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
-pub(crate) enum NodeState {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum NodeState {
     Tracing,
     Restarted,
     Refused,
@@ -64,62 +66,62 @@ pub(crate) enum NodeState {
 }
 
 /// One thing that happened to a packet or a session.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct EventEntry {
+pub struct EventEntry {
     /// RFC 3339 time with microseconds, by the node's clock.
-    pub(crate) time: String,
+    pub time: String,
     /// Name of the node.
-    pub(crate) node: String,
+    pub node: String,
     /// TCP or UDP.
-    pub(crate) protocol: TransportProtocol,
+    pub protocol: TransportProtocol,
     /// address:port of the client.
-    pub(crate) client: String,
+    pub client: String,
     /// Proxy, NAT or DirectReturn; absent for a packet on its way to the proxy or to another service of the host.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) forwarding: Option<&'static str>,
+    pub forwarding: Option<Cow<'static, str>>,
     /// The listener, if it is known.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) listener: Option<ListenerRef>,
+    pub listener: Option<ListenerRef>,
     /// namespace/name of the route, if it is known.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) route: Option<String>,
+    pub route: Option<String>,
     /// The packet, or the data of one read of the proxy.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) packet: Option<PacketEntry>,
+    pub packet: Option<PacketEntry>,
     /// What happened.
-    pub(crate) action: Action,
+    pub action: Action,
     /// The drop reason, close reason, connect failure or TLS outcome, as in the metrics.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) reason: Option<String>,
+    pub reason: Option<String>,
     /// address:port of the endpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) endpoint: Option<String>,
+    pub endpoint: Option<String>,
     /// How the endpoint was selected, with the action Selected.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) choice: Option<ChoiceReason>,
+    pub choice: Option<ChoiceReason>,
     /// Number of the connection attempt, from 1, with the action Selected.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) attempt: Option<u8>,
+    pub attempt: Option<u8>,
     /// The event in words.
-    pub(crate) message: String,
+    pub message: String,
 }
 
 /// The headers of a packet.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct PacketEntry {
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct PacketEntry {
     /// client or endpoint.
-    pub(crate) from: &'static str,
+    pub from: Cow<'static, str>,
     /// TCP flags such as SYN,ACK, or data, datagram, fragment, ICMP error or malformed.
     #[serde(rename = "type")]
-    pub(crate) kind: String,
+    pub kind: String,
     /// Length of the payload.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
 }
 
 /// What happened to a packet or a session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
-pub(crate) enum Action {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum Action {
     Passed,
     Accepted,
     ProxyHeader,

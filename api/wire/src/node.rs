@@ -1,5 +1,6 @@
 //! Wire types of `Node`.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -7,106 +8,106 @@ use guideway_plan::node::Role;
 use guideway_resources::meta::Timestamp;
 use guideway_resources::resource::DrainPhase;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// A member of the cluster, as observed at the time of the request.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct NodeBody {
+pub struct NodeBody {
     /// Current state of the node.
-    pub(crate) status: NodeStatus,
+    pub status: NodeStatus,
 }
 
 /// Current state of a node.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct NodeStatus {
+pub struct NodeStatus {
     /// Node ID; never reused.
-    pub(crate) id: u64,
+    pub id: u64,
     /// Raft role, as seen by the node that served the request.
-    pub(crate) role: RaftRole,
+    pub role: RaftRole,
     /// Whether the node only votes, and serves no traffic.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) witness: bool,
+    pub witness: bool,
     /// Whether the cluster considers the node live. Without a leader, whether the node that served the request hears from it.
-    pub(crate) live: bool,
+    pub live: bool,
     /// Version of the binary.
-    pub(crate) version: String,
+    pub version: String,
     /// Highest cluster level that the node's binary supports.
-    pub(crate) supported_level: u32,
+    pub supported_level: u32,
     /// Current cluster level, as applied by the node that served the request. `guideway cluster finalize` raises it.
-    pub(crate) cluster_level: u32,
+    pub cluster_level: u32,
     /// host:port for traffic between nodes.
-    pub(crate) peer_address: String,
+    pub peer_address: String,
     /// URL of the node's API.
     #[serde(rename = "apiURL")]
-    pub(crate) api_url: String,
+    pub api_url: String,
     /// URL of the node's metrics.
     #[serde(rename = "metricsURL")]
-    pub(crate) metrics_url: String,
+    pub metrics_url: String,
     /// Bind address of listeners whose Gateway specifies none; absent means all addresses.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) data_address: Option<IpAddr>,
+    pub data_address: Option<IpAddr>,
     /// Addresses at which clients reach the node.
-    pub(crate) addresses: Vec<NodeAddress>,
+    pub addresses: Vec<NodeAddress>,
     /// Current Raft term of the node; absent if the node did not respond in time.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) term: Option<u64>,
+    pub term: Option<u64>,
     /// Last Raft log index that the node applied; absent if the node did not respond in time.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) applied_index: Option<u64>,
+    pub applied_index: Option<u64>,
     /// Active sessions on the node; absent if the node did not respond in time.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) sessions: Option<u64>,
+    pub sessions: Option<u64>,
     /// Table generation that the node's data plane runs; absent if the node did not respond in time.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) plan_generation: Option<u64>,
+    pub plan_generation: Option<u64>,
     /// Active table generation, according to the log entries that the node has applied.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) active_generation: Option<u64>,
+    pub active_generation: Option<u64>,
     /// Prepared table generation; absent if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) prepared_generation: Option<u64>,
+    pub prepared_generation: Option<u64>,
     /// TLS-terminated sessions that processes from before an in-place upgrade still relay; absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) old_process_sessions: Option<u64>,
+    pub old_process_sessions: Option<u64>,
     /// Source addresses of the node's connections to endpoints; absent if the node did not respond in time.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) source_addresses: Option<Vec<IpAddr>>,
+    pub source_addresses: Option<Vec<IpAddr>>,
     /// Faults of the node's disk or clock, and those of its host that impair kernel forwarding or second chances; absent if none is known.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) host_problems: Vec<NodeHostProblem>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub host_problems: Vec<NodeHostProblem>,
     /// I/O driver of the data plane; absent if the node did not respond in time.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) driver: Option<NodeDriver>,
+    pub driver: Option<NodeDriver>,
     /// The Drain of this node; absent if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) drain: Option<NodeDrain>,
+    pub drain: Option<NodeDrain>,
     /// Present on the node that served the request while it has no leader.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) staleness: Option<NodeStaleness>,
+    pub staleness: Option<NodeStaleness>,
     /// The Ready condition: whether the node is live and responding.
-    pub(crate) conditions: Vec<NodeCondition>,
+    pub conditions: Vec<NodeCondition>,
 }
 
 /// The view of a node without a leader.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct NodeStaleness {
+pub struct NodeStaleness {
     /// When the node's data was last known to be current.
-    pub(crate) since: Timestamp,
+    pub since: Timestamp,
     /// Voters that the node reaches, itself included.
-    pub(crate) reachable_voters: u64,
+    pub reachable_voters: u64,
     /// All voters.
-    pub(crate) voters: u64,
+    pub voters: u64,
     /// The nodes that hold each floating address, as far as heartbeats tell. The status of a FloatingAddress cannot change now.
-    pub(crate) address_holders: BTreeMap<String, Vec<String>>,
+    pub address_holders: BTreeMap<String, Vec<String>>,
 }
 
 /// Raft role.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum RaftRole {
+pub enum RaftRole {
     Leader,
     Follower,
     Learner,
@@ -123,59 +124,59 @@ impl From<Role> for RaftRole {
 }
 
 /// An address of a node.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct NodeAddress {
+pub struct NodeAddress {
     /// Data for the node's own address, VIP for a Gateway address on which the node listens.
     #[serde(rename = "type")]
-    pub(crate) kind: &'static str,
+    pub kind: Cow<'static, str>,
     /// IP address.
-    pub(crate) address: IpAddr,
+    pub address: IpAddr,
 }
 
 /// A fault of a node's host.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct NodeHostProblem {
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct NodeHostProblem {
     /// The cause, such as StoreFailed, DiskFull, ClockSkew or ProgramNotLoaded.
-    pub(crate) reason: String,
+    pub reason: String,
     /// Its effect and the remedy.
-    pub(crate) message: String,
+    pub message: String,
 }
 
 /// An I/O driver.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct NodeDriver {
+pub struct NodeDriver {
     /// Name of the driver.
     #[schemars(extend("enum" = ["io_uring", "epoll"]))]
-    pub(crate) name: String,
+    pub name: String,
     /// Why this driver was selected.
-    pub(crate) reason: String,
+    pub reason: String,
 }
 
 /// The Drain of a node.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct NodeDrain {
+pub struct NodeDrain {
     /// Name of the Drain.
-    pub(crate) name: String,
+    pub name: String,
     /// Phase of the Drain.
-    pub(crate) phase: DrainPhase,
+    pub phase: DrainPhase,
 }
 
 /// A condition of a node.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct NodeCondition {
+pub struct NodeCondition {
     /// Always Ready.
     #[serde(rename = "type")]
-    pub(crate) kind: &'static str,
+    pub kind: Cow<'static, str>,
     /// True, False or Unknown.
-    pub(crate) status: &'static str,
+    pub status: Cow<'static, str>,
     /// Machine-readable reason.
-    pub(crate) reason: &'static str,
+    pub reason: Cow<'static, str>,
     /// Human-readable description.
-    pub(crate) message: &'static str,
+    pub message: Cow<'static, str>,
     /// When the node's liveness last changed.
-    pub(crate) last_transition_time: Timestamp,
+    pub last_transition_time: Timestamp,
 }

@@ -1,124 +1,126 @@
 //! Wire types of `Revision`, `Rollback` and `Confirmation`.
 
+use std::borrow::Cow;
+
 use guideway_resources::meta::Timestamp;
 use guideway_state::history::Action;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::RawObject;
+use crate::RawObject;
 
 /// One atomic change of the configuration. Its name is its number. A caller sees only the objects that they may get.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct RevisionBody {
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct RevisionBody {
     /// The author and the changed objects.
-    pub(crate) spec: RevisionSpec,
+    pub spec: RevisionSpec,
     /// Whether the change awaits confirmation.
-    pub(crate) status: RevisionStatus,
+    pub status: RevisionStatus,
 }
 
 /// Whether a change awaits confirmation.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct RevisionStatus {
+pub struct RevisionStatus {
     /// Committed or AwaitingConfirmation.
-    pub(crate) phase: &'static str,
+    pub phase: Cow<'static, str>,
     /// When the cluster rolls the change back, unless it is confirmed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) confirm_by: Option<Timestamp>,
+    pub confirm_by: Option<Timestamp>,
     /// Time until then, by the server's clock.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) remaining_seconds: Option<i64>,
+    pub remaining_seconds: Option<i64>,
     /// Why the cluster could not roll the whole change back.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) message: Option<String>,
+    pub message: Option<String>,
 }
 
 /// The change to confirm.
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-pub(crate) struct ConfirmationSpec {
+pub struct ConfirmationSpec {
     /// Number of the revision. Default: all of the caller's that await confirmation.
     #[schemars(with = "Option<u64>")]
-    pub(crate) revision: Value,
+    pub revision: Value,
 }
 
 /// The result of the confirmation.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct ConfirmationStatus {
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ConfirmationStatus {
     /// Numbers of the confirmed revisions.
-    pub(crate) revisions: Vec<u64>,
+    pub revisions: Vec<u64>,
 }
 
 /// The author and the changed objects.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct RevisionSpec {
+pub struct RevisionSpec {
     /// Number of the revision; it rises by one with each change.
-    pub(crate) number: u64,
+    pub number: u64,
     /// User who made the change.
-    pub(crate) author: String,
+    pub author: String,
     /// Authenticated user, if they impersonated the author.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) impersonated_by: Option<String>,
+    pub impersonated_by: Option<String>,
     /// Revision that was restored, if the change was a rollback.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) rollback_to: Option<u64>,
+    pub rollback_to: Option<u64>,
     /// Whether the change was too large to keep. It then has no manifests, may omit objects, and cannot be undone.
-    pub(crate) truncated: bool,
+    pub truncated: bool,
     /// Changed objects. A get includes their manifests, and with the query parameter `since=N` covers all changes after
     /// revision N up to this one.
-    pub(crate) changes: Vec<ChangedObject>,
+    pub changes: Vec<ChangedObject>,
 }
 
 /// The change of one object.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct ChangedObject {
+pub struct ChangedObject {
     /// Group and version of the object.
-    pub(crate) api_version: String,
+    pub api_version: String,
     /// Kind of the object.
-    pub(crate) kind: &'static str,
+    pub kind: Cow<'static, str>,
     /// Namespace of the object; absent if it is cluster-scoped.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) namespace: Option<String>,
+    pub namespace: Option<String>,
     /// Name of the object.
-    pub(crate) name: String,
+    pub name: String,
     /// The action applied to the object.
-    pub(crate) action: Action,
+    pub action: Action,
     /// Manifest before the change. The values of a Secret are redacted.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) before: Option<RawObject>,
+    pub before: Option<RawObject>,
     /// Manifest after the change. The values of a Secret are redacted.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) after: Option<RawObject>,
+    pub after: Option<RawObject>,
 }
 
 /// The revision to restore.
-#[derive(Default, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct RollbackSpec {
+pub struct RollbackSpec {
     /// Restores the configuration as it was after this revision. Default: undoes the latest revision that the caller sees.
     #[schemars(with = "Option<u64>")]
-    pub(crate) to_revision: Value,
+    pub to_revision: Value,
     /// Precondition: the latest revision that the caller sees, such as `status.fromRevision` of a dry run.
     #[schemars(with = "Option<u64>")]
-    pub(crate) from_revision: Value,
+    pub from_revision: Value,
     /// Instead of toRevision: undoes only this revision, except for the objects that later ones have changed.
     #[schemars(with = "Option<u64>")]
-    pub(crate) revision: Value,
+    pub revision: Value,
 }
 
 /// The result of the rollback.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct RollbackStatus {
+pub struct RollbackStatus {
     /// Latest revision that the caller saw before the rollback.
-    pub(crate) from_revision: u64,
+    pub from_revision: u64,
     /// Restored revision.
-    pub(crate) to_revision: u64,
+    pub to_revision: u64,
     /// Objects that the rollback changes.
-    pub(crate) changes: Vec<ChangedObject>,
+    pub changes: Vec<ChangedObject>,
     /// The changes that the rollback skips, with the reasons.
-    pub(crate) skipped: Vec<String>,
+    pub skipped: Vec<String>,
 }

@@ -6,121 +6,124 @@ use std::net::SocketAddr;
 use guideway_plan::session::{SessionState, TcpStats};
 use guideway_resources::resource::ForwardingMode;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use super::{ChoiceReason, ListenerRef, TransportProtocol};
+use crate::{ChoiceReason, ListenerRef, TransportProtocol};
 
 /// An active session: a TCP connection or a UDP flow. Deleting the object closes the session.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct SessionBody {
+pub struct SessionBody {
     /// Client, listener, route and endpoint of the session.
-    pub(crate) spec: SessionSpec,
+    pub spec: SessionSpec,
     /// State and statistics at the time of the request.
-    pub(crate) status: SessionStatus,
+    pub status: SessionStatus,
 }
 
 /// Client, listener, route and endpoint of a session.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct SessionSpec {
+pub struct SessionSpec {
     /// Name of the node that handles the session.
-    pub(crate) node: String,
+    pub node: String,
     /// TCP for a connection, UDP for a flow.
-    pub(crate) protocol: TransportProtocol,
+    pub protocol: TransportProtocol,
     /// The listener that accepted the session.
-    pub(crate) listener: ListenerRef,
+    pub listener: ListenerRef,
     /// The port that the client dialled.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) port: Option<u16>,
+    pub port: Option<u16>,
     /// address:port of the client. With PROXY protocol, the source address in the header.
-    pub(crate) client: SocketAddr,
+    pub client: SocketAddr,
     /// namespace/name of the route; absent until a route has matched.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) route: Option<String>,
+    pub route: Option<String>,
     /// address:port of the proxy that sent the PROXY protocol header; absent if there was none.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) peer: Option<SocketAddr>,
+    pub peer: Option<SocketAddr>,
     /// address:port of the endpoint; absent until one is selected.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) endpoint: Option<SocketAddr>,
+    pub endpoint: Option<SocketAddr>,
+    /// Name of the endpoint's server, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub server: Option<String>,
     /// SNI server name in the ClientHello.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) sni: Option<String>,
+    pub sni: Option<String>,
     /// First ALPN protocol in the ClientHello.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) alpn: Option<String>,
+    pub alpn: Option<String>,
     /// How the kernel forwards the session; absent if it is proxied.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) forwarding: Option<ForwardingMode>,
+    pub forwarding: Option<ForwardingMode>,
 }
 
 /// State and statistics of a session.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct SessionStatus {
+pub struct SessionStatus {
     /// State of the session. Greeting: waiting for the PROXY protocol header or the ClientHello.
-    pub(crate) state: SessionPhase,
+    pub state: SessionPhase,
     /// Bytes received from the client.
-    pub(crate) bytes_from_client: u64,
+    pub bytes_from_client: u64,
     /// Bytes received from the endpoint; absent with DirectReturn, whose replies bypass the node.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) bytes_from_endpoint: Option<u64>,
+    pub bytes_from_endpoint: Option<u64>,
     /// Mean throughput of both directions together since the session was accepted.
-    pub(crate) bytes_per_second: u64,
+    pub bytes_per_second: u64,
     /// Time since the session was accepted.
-    pub(crate) age_seconds: u64,
+    pub age_seconds: u64,
     /// Time since data was last transferred.
-    pub(crate) idle_seconds: u64,
+    pub idle_seconds: u64,
     /// UDP datagrams or TCP segments received from the client. For TCP, omitted in lists and watches.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) packets_from_client: Option<u64>,
+    pub packets_from_client: Option<u64>,
     /// UDP datagrams or TCP segments received from the endpoint. For TCP, omitted in lists and watches.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) packets_from_endpoint: Option<u64>,
+    pub packets_from_endpoint: Option<u64>,
     /// How the endpoint was selected.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) choice: Option<EndpointChoice>,
+    pub choice: Option<EndpointChoice>,
     /// Whether the session would survive the loss of its node; absent once it is closed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) survival: Option<SessionSurvival>,
+    pub survival: Option<SessionSurvival>,
     /// Why the session was closed. Only in the DELETED event of a watch.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) close_reason: Option<String>,
+    pub close_reason: Option<String>,
     /// Throughput during the two seconds for which a get waits. Omitted in lists and watches, and with `?rates=false`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) rates: Option<SessionRates>,
+    pub rates: Option<SessionRates>,
     /// Destination address that the client connected to. Omitted in lists and watches.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) dialled_address: Option<SocketAddr>,
+    pub dialled_address: Option<SocketAddr>,
     /// address:port that the endpoint sees as its client; absent with DirectReturn, where it sees the client.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) source_address: Option<SocketAddr>,
+    pub source_address: Option<SocketAddr>,
     /// Identity in the client's certificate. Omitted in lists and watches.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) client_certificate: Option<ClientCertificate>,
+    pub client_certificate: Option<ClientCertificate>,
     /// Kernel TCP statistics of both connections. Omitted in lists and watches.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) tcp: Option<TcpConnections>,
+    pub tcp: Option<TcpConnections>,
     /// Response time, round-trip times and retransmissions. Omitted in lists and watches.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) performance: Option<super::performance::SessionPerformance>,
+    pub performance: Option<crate::performance::SessionPerformance>,
 }
 
 /// Whether a session would survive the loss of its node.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct SessionSurvival {
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct SessionSurvival {
     /// True if another node would continue it, unnoticed by client and endpoint.
-    pub(crate) survives: bool,
+    pub survives: bool,
     /// The forwarding mode by which it survives, or why it does not.
-    pub(crate) reason: SurvivalReason,
+    pub reason: SurvivalReason,
     /// Human-readable description.
-    pub(crate) message: Cow<'static, str>,
+    pub message: Cow<'static, str>,
 }
 
 /// Why a session would or would not survive its node.
-#[derive(Clone, Copy, Serialize, JsonSchema)]
-pub(crate) enum SurvivalReason {
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub enum SurvivalReason {
     #[serde(rename = "NAT")]
     Nat,
     DirectReturn,
@@ -131,8 +134,8 @@ pub(crate) enum SurvivalReason {
 }
 
 /// State of a session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
-pub(crate) enum SessionPhase {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum SessionPhase {
     Greeting,
     Connecting,
     Established,
@@ -152,84 +155,84 @@ impl From<SessionState> for SessionPhase {
 }
 
 /// How the endpoint of a session was selected.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct EndpointChoice {
+pub struct EndpointChoice {
     /// The mechanism that selected the endpoint.
-    pub(crate) reason: ChoiceReason,
+    pub reason: ChoiceReason,
     /// Human-readable description.
-    pub(crate) message: &'static str,
+    pub message: Cow<'static, str>,
     /// Table generation that was active when the endpoint was first selected. Omitted in lists and watches.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) generation: Option<u32>,
+    pub generation: Option<u32>,
     /// Row of the pool's table, if the table selected the endpoint. Omitted in lists and watches.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) row: Option<u32>,
+    pub row: Option<u32>,
     /// The Drain that keeps new sessions away from the row's endpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) drain: Option<String>,
+    pub drain: Option<String>,
     /// Name of the Pin. Omitted in lists and watches.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) pin: Option<String>,
+    pub pin: Option<String>,
     /// The client's entry in the node's affinity table, named like a Pin.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) affinity_entry: Option<String>,
+    pub affinity_entry: Option<String>,
 }
 
 /// Current throughput of a session.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct SessionRates {
+pub struct SessionRates {
     /// Bytes per second from the client.
-    pub(crate) bytes_from_client: u64,
+    pub bytes_from_client: u64,
     /// Bytes per second from the endpoint.
-    pub(crate) bytes_from_endpoint: u64,
+    pub bytes_from_endpoint: u64,
     /// Measurement interval, in milliseconds.
-    pub(crate) measured_milliseconds: u64,
+    pub measured_milliseconds: u64,
     /// UDP datagrams or TCP segments per second from the client.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) packets_from_client: Option<u64>,
+    pub packets_from_client: Option<u64>,
     /// UDP datagrams or TCP segments per second from the endpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) packets_from_endpoint: Option<u64>,
+    pub packets_from_endpoint: Option<u64>,
 }
 
 /// Identity in a client certificate.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct ClientCertificate {
+pub struct ClientCertificate {
     /// Subject, in RFC 4514 format.
-    pub(crate) subject: String,
+    pub subject: String,
     /// Subject alternative names, such as DNS:a.test or URI:spiffe://cluster/ns/shop.
-    pub(crate) alternative_names: Vec<String>,
+    pub alternative_names: Vec<String>,
 }
 
 /// Kernel TCP statistics of the two connections of a session.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct TcpConnections {
+pub struct TcpConnections {
     /// The connection from the client.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) client: Option<TcpInfo>,
+    pub client: Option<TcpInfo>,
     /// The connection to the endpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) endpoint: Option<TcpInfo>,
+    pub endpoint: Option<TcpInfo>,
 }
 
 /// Kernel statistics of a TCP connection.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct TcpInfo {
+pub struct TcpInfo {
     /// Smoothed round-trip time, in microseconds.
-    pub(crate) rtt_us: u32,
+    pub rtt_us: u32,
     /// Mean deviation of the round-trip time, in microseconds.
-    pub(crate) rtt_deviation_us: u32,
+    pub rtt_deviation_us: u32,
     /// Segments retransmitted since the connection was opened.
-    pub(crate) retransmits: u32,
+    pub retransmits: u32,
     /// Congestion window, in segments.
-    pub(crate) congestion_window: u32,
+    pub congestion_window: u32,
     /// Segments sent and not yet acknowledged.
-    pub(crate) unacknowledged: u32,
+    pub unacknowledged: u32,
 }
 
 impl From<TcpStats> for TcpInfo {

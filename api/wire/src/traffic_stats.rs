@@ -1,49 +1,54 @@
 //! Wire types of `TrafficStats`.
 
+use std::borrow::Cow;
+
 use guideway_plan::traffic::{Latencies, Stats};
 use guideway_resources::meta::Timestamp;
 use guideway_state::inventory::Availability;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use super::{ListenerRef, TransportProtocol};
+use crate::{ListenerRef, TransportProtocol};
 
 /// Traffic statistics of the cluster, a namespace, a listener, a route or an endpoint. Each node counts from its own start.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct StatsBody {
+pub struct StatsBody {
     /// What the statistics are about.
-    pub(crate) spec: StatsSpec,
+    pub spec: StatsSpec,
     /// Its state and its statistics.
-    pub(crate) status: StatsStatus,
+    pub status: StatsStatus,
 }
 
 /// What statistics are about.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct StatsSpec {
+pub struct StatsSpec {
     /// Cluster, Namespace, Listener, Route or Endpoint.
-    pub(crate) scope: StatsScope,
+    pub scope: StatsScope,
     /// The listener, with scope Listener.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) listener: Option<ListenerRef>,
+    pub listener: Option<ListenerRef>,
     /// namespace/name of the route, with scope Route or Endpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) route: Option<String>,
+    pub route: Option<String>,
     /// TCPRoute, UDPRoute or TLSRoute.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) route_kind: Option<&'static str>,
+    pub route_kind: Option<Cow<'static, str>>,
     /// Transport protocol of the route.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) protocol: Option<TransportProtocol>,
+    pub protocol: Option<TransportProtocol>,
     /// address:port of the endpoint, with scope Endpoint.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) endpoint: Option<String>,
+    pub endpoint: Option<String>,
+    /// Name of the endpoint's server, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub server: Option<String>,
 }
 
 /// The level at which sessions are summed.
-#[derive(Clone, Copy, Serialize, JsonSchema)]
-pub(crate) enum StatsScope {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum StatsScope {
     Cluster,
     Namespace,
     Listener,
@@ -52,8 +57,8 @@ pub(crate) enum StatsScope {
 }
 
 /// Whether new sessions can be served.
-#[derive(Clone, Copy, Serialize, JsonSchema)]
-pub(crate) enum StatsState {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum StatsState {
     Up,
     Degraded,
     Down,
@@ -63,162 +68,168 @@ pub(crate) enum StatsState {
 }
 
 /// State and statistics.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct StatsStatus {
+pub struct StatsStatus {
     /// Up; Degraded if it has a problem, or something below it is down; Down; Draining for an endpoint that only finishes its sessions;
     /// Standby for an unused standby endpoint; Inactive for a route that no listener serves, or a listener without a route.
-    pub(crate) state: StatsState,
+    pub state: StatsState,
     /// Why clients are not served, the worst first.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
-    pub(crate) problems: Vec<StatsProblem>,
+    pub problems: Vec<StatsProblem>,
     /// The route's endpoints, with scope Route.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) endpoints: Option<EndpointCounts>,
+    pub endpoints: Option<EndpointCounts>,
     /// True for a route whose packets bypass the nodes' firewalls on a listener without an ACL.
     #[serde(skip_serializing_if = "std::ops::Not::not", default)]
-    pub(crate) unfiltered: bool,
+    pub unfiltered: bool,
     /// The sum over the nodes that responded.
-    pub(crate) total: Counters,
+    pub total: Counters,
     /// The share of each node that has had traffic.
-    pub(crate) nodes: Vec<NodeCounters>,
+    pub nodes: Vec<NodeCounters>,
     /// The history, summed over the nodes; present if the parameter history is set.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) history: Option<StatsHistory>,
+    pub history: Option<StatsHistory>,
 }
 
 /// A reason why clients are not served.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct StatsProblem {
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct StatsProblem {
     /// Machine-readable reason, in CamelCase.
-    pub(crate) reason: String,
+    pub reason: String,
     /// The cause and the remedy.
-    pub(crate) message: String,
+    pub message: String,
+    /// The cause alone.
+    #[serde(default)]
+    pub cause: String,
+    /// The remedy alone.
+    #[serde(default)]
+    pub remedy: String,
     /// The revision whose confirmation dismisses the problem.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) revision: Option<u64>,
+    pub revision: Option<u64>,
 }
 
 /// Endpoints of a route.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct EndpointCounts {
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct EndpointCounts {
     /// Endpoints that are up.
-    pub(crate) up: usize,
+    pub up: usize,
     /// All endpoints.
-    pub(crate) total: usize,
+    pub total: usize,
 }
 
 /// Statistics of one node.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct NodeCounters {
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct NodeCounters {
     /// Name of the node.
-    pub(crate) name: String,
+    pub name: String,
     /// Its statistics.
-    pub(crate) total: Counters,
+    pub total: Counters,
 }
 
 /// Counters, rates and latency.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Counters {
+pub struct Counters {
     /// Open sessions.
-    active_sessions: u64,
+    pub active_sessions: u64,
     /// Sessions accepted or denied; for an endpoint, connection attempts.
-    sessions: u64,
+    pub sessions: u64,
     /// Bytes received from clients.
-    bytes_from_client: u64,
+    pub bytes_from_client: u64,
     /// Bytes received from endpoints.
-    bytes_from_endpoint: u64,
+    pub bytes_from_endpoint: u64,
     /// Sessions that ended with an error; for an endpoint, also failed connection attempts.
-    errors: u64,
+    pub errors: u64,
     /// Failed connection attempts, including those that were retried.
-    connect_failures: u64,
+    pub connect_failures: u64,
     /// Redispatches to another endpoint.
-    retries: u64,
+    pub retries: u64,
     /// Sessions refused by an ACL, a limit or client certificate verification.
-    denials: u64,
+    pub denials: u64,
     /// Sessions ended by a timeout.
-    timeouts: u64,
+    pub timeouts: u64,
     /// Sessions reset by the client or the endpoint.
-    resets: u64,
+    pub resets: u64,
     /// Closed sessions by close reason, in alphabetical order.
-    close_reasons: Vec<ReasonCount>,
+    pub close_reasons: Vec<ReasonCount>,
     /// Means per second over the last 10 to 20 seconds.
-    rates: StatsRates,
+    pub rates: StatsRates,
     /// Duration of the successful TCP connection attempts of the last 5 to 10 minutes; absent if there were none.
     #[serde(skip_serializing_if = "Option::is_none")]
-    connect_time: Option<Percentiles>,
+    pub connect_time: Option<Percentiles>,
     /// Time from a client's last byte to the endpoint's next; for UDP, to the first reply. From the last 5 to 10 seconds that had
     /// samples; absent after ten minutes without any.
     #[serde(skip_serializing_if = "Option::is_none")]
-    response_time: Option<Percentiles>,
+    pub response_time: Option<Percentiles>,
     /// TCP round-trip time between the nodes and the clients, over the same time.
     #[serde(skip_serializing_if = "Option::is_none")]
-    client_rtt: Option<Percentiles>,
+    pub client_rtt: Option<Percentiles>,
     /// TCP round-trip time between the nodes and the endpoints, over the same time.
     #[serde(skip_serializing_if = "Option::is_none")]
-    endpoint_rtt: Option<Percentiles>,
+    pub endpoint_rtt: Option<Percentiles>,
     /// TCP retransmissions after a loss between the nodes and the clients.
-    client_retransmits: u64,
+    pub client_retransmits: u64,
     /// TCP retransmissions after a loss between the nodes and the endpoints.
-    endpoint_retransmits: u64,
+    pub endpoint_retransmits: u64,
 }
 
 /// Sessions with one close reason.
-#[derive(Serialize, JsonSchema)]
-struct ReasonCount {
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ReasonCount {
     /// The close reason.
-    reason: String,
+    pub reason: String,
     /// Number of sessions.
-    count: u64,
+    pub count: u64,
 }
 
 /// Counts per second.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-struct StatsRates {
+pub struct StatsRates {
     /// New sessions per second.
-    sessions: f64,
+    pub sessions: f64,
     /// Errors per second.
-    errors: f64,
+    pub errors: f64,
     /// Bytes per second from clients.
-    bytes_from_client: f64,
+    pub bytes_from_client: f64,
     /// Bytes per second from endpoints.
-    bytes_from_endpoint: f64,
+    pub bytes_from_endpoint: f64,
 }
 
 /// Upper bounds of histogram buckets, which are at most 25% too high.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-struct Percentiles {
+pub struct Percentiles {
     /// Median, in microseconds.
-    p50_microseconds: u64,
+    pub p50_microseconds: u64,
     /// 90th percentile, in microseconds.
-    p90_microseconds: u64,
+    pub p90_microseconds: u64,
     /// 99th percentile, in microseconds.
-    p99_microseconds: u64,
+    pub p99_microseconds: u64,
 }
 
 /// One value per complete step, oldest first. All lists have the same length.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct StatsHistory {
+pub struct StatsHistory {
     /// End of the last step.
-    pub(crate) end: Timestamp,
+    pub end: Timestamp,
     /// Length of a step: 10, or 300 for more than an hour.
-    pub(crate) step_seconds: u64,
+    pub step_seconds: u64,
     /// So many steps at the start lack the share of a node that was lost or has started since. A zero among them is a gap.
-    pub(crate) incomplete_steps: usize,
+    pub incomplete_steps: usize,
     /// Open sessions at the end of each step.
-    pub(crate) active_sessions: Vec<u64>,
+    pub active_sessions: Vec<u64>,
     /// New sessions in each step.
-    pub(crate) sessions: Vec<u64>,
+    pub sessions: Vec<u64>,
     /// Errors in each step.
-    pub(crate) errors: Vec<u64>,
+    pub errors: Vec<u64>,
     /// Bytes from clients in each step.
-    pub(crate) bytes_from_client: Vec<u64>,
+    pub bytes_from_client: Vec<u64>,
     /// Bytes from endpoints in each step.
-    pub(crate) bytes_from_endpoint: Vec<u64>,
+    pub bytes_from_endpoint: Vec<u64>,
 }
 
 impl From<Availability> for StatsState {

@@ -1,48 +1,50 @@
 //! Wire types of `Problem`.
 
+use std::borrow::Cow;
+
 use guideway_resources::meta::Timestamp;
 use guideway_state::problems::Severity;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// Something that is wrong now. `guideway status` and the dashboard show this list.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct ProblemBody {
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ProblemBody {
     /// The affected object.
-    pub(crate) object: ProblemObject,
+    pub object: ProblemObject,
     /// Machine-readable reason, in CamelCase.
-    pub(crate) reason: String,
+    pub reason: String,
     /// The cause.
-    pub(crate) cause: String,
+    pub cause: String,
     /// The remedy.
-    pub(crate) remedy: String,
+    pub remedy: String,
     /// Critical if a route serves no client or the cluster accepts no change; Error if some clients fail, or would at the next failure;
     /// Warning if clients are served but something needs repair; Info for a drain.
-    pub(crate) severity: ProblemSeverity,
+    pub severity: ProblemSeverity,
     /// When it began; absent if the node does not answer.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) since: Option<Timestamp>,
+    pub since: Option<Timestamp>,
     /// The revision whose confirmation dismisses it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) revision: Option<u64>,
+    pub revision: Option<u64>,
 }
 
 /// The object that a problem affects.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct ProblemObject {
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ProblemObject {
     /// A stored kind, or Cluster, Node, Listener or Endpoint.
-    pub(crate) kind: &'static str,
+    pub kind: Cow<'static, str>,
     /// Absent for an object of the cluster.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) namespace: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub namespace: String,
     /// Its name: GATEWAY/LISTENER for a listener, and ADDRESS:PORT for an endpoint.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) name: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub name: String,
 }
 
 /// How bad a problem is.
-#[derive(Clone, Copy, Serialize, JsonSchema)]
-pub(crate) enum ProblemSeverity {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum ProblemSeverity {
     Critical,
     Error,
     Warning,

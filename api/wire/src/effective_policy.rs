@@ -1,46 +1,46 @@
 //! Wire types of `EffectivePolicy`.
 
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 /// The settings in force for one object. Its name is the object's kind in lower case, a dot and its name, such as `tcproute.db`. The kind is
 /// Gateway, ListenerSet, a route or ExposedService.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct EffectivePolicyBody {
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct EffectivePolicyBody {
     /// The settings and their sources.
-    pub(crate) status: EffectivePolicyStatus,
+    pub status: EffectivePolicyStatus,
 }
 
 /// The settings and their sources.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct EffectivePolicyStatus {
+pub struct EffectivePolicyStatus {
     /// False until the cluster is finalized at level 11; the most specific policy then applies alone.
-    pub(crate) policies_add_up: bool,
+    pub policies_add_up: bool,
     /// The fields that an object sets. The others have their defaults.
-    pub(crate) settings: Vec<SettingInForce>,
+    pub settings: Vec<SettingInForce>,
 }
 
 /// One field of a policy or Backend that is in force.
-#[derive(Serialize, JsonSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct SettingInForce {
+pub struct SettingInForce {
     /// The path below `spec`, such as `timeout.tcp.idleTimeout`.
-    pub(crate) field: String,
+    pub field: String,
     /// The value on one line, cut after 200 characters; absent if the caller may not read the source.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) value: Option<String>,
+    pub value: Option<String>,
     /// The object that sets it, such as `ClientTrafficPolicy shop/acl`.
-    pub(crate) source: String,
+    pub source: String,
     /// The listeners, or the routes and their backends, on which it is in force.
-    pub(crate) applies_to: Vec<String>,
+    pub applies_to: Vec<String>,
 }
 
 const MAX_VALUE_CHARS: usize = 200;
 
 /// A value as one line of flow-style YAML.
-pub(crate) fn summary(value: &Value) -> String {
+pub fn summary(value: &Value) -> String {
     let text = flow(value);
     match text.char_indices().nth(MAX_VALUE_CHARS) {
         Some((end, _)) => format!("{}…", &text[..end]),
