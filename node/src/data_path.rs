@@ -16,6 +16,7 @@ use guideway_consensus::Consensus;
 use guideway_dataplane::{AcmeChallenges, ClusterLimits, DataPlane, FlowReplicas};
 use guideway_duties::eligibility::Offer;
 use guideway_forwarding::Forwarder;
+use guideway_plan::Explanation;
 use guideway_plan::Plan;
 use guideway_plan::ban::BanTable;
 use guideway_plan::node::{DriverInfo, NodeId, NodeStats};
@@ -222,6 +223,12 @@ impl DataPath {
         }
     }
 
+    pub(crate) fn set_redirector(&self, redirector: guideway_dataplane::Redirector) {
+        if let Some(data_plane) = self.data_plane().as_ref() {
+            data_plane.set_redirector(redirector);
+        }
+    }
+
     /// Gives the Bans in force to the proxy and to the kernel. Blocks.
     pub(crate) fn set_bans(&self, bans: Arc<BanTable>) {
         if let Some(data_plane) = self.data_plane().as_ref() {
@@ -303,10 +310,10 @@ impl DataPath {
             .await
     }
 
-    /// The problems of forwarding and of leases, each as a reason and a message.
-    fn host_problems(&self) -> Vec<(String, String)> {
+    /// The problems of forwarding and of leases, each after its reason.
+    pub(crate) fn host_problems(&self) -> Vec<(&'static str, Explanation)> {
         let problems = self.forwarding.forwarder.host_problems().into_iter();
-        let problems = problems.map(|(problem, message)| (problem.reason().to_owned(), message));
+        let problems = problems.map(|(problem, explanation)| (problem.reason(), explanation));
         problems.chain(self.leases.problem()).collect()
     }
 
@@ -317,7 +324,7 @@ impl DataPath {
         loop {
             ticks.tick().await;
             let faults = consensus.faults().into_iter().map(|fault| fault.reason.to_owned());
-            let reasons = faults.chain(self.host_problems().into_iter().map(|(reason, _)| reason));
+            let reasons = faults.chain(self.host_problems().into_iter().map(|(reason, _)| reason.to_owned()));
             let known = self.host_problems_since.borrow().clone();
             let start = |reason: String| {
                 let earlier = known.iter().find(|(own, _)| *own == reason).cloned();
@@ -330,7 +337,9 @@ impl DataPath {
     /// Fills in the session count, the host's problems, the plan generation and the I/O driver.
     pub(crate) fn fill_stats(&self, stats: &mut NodeStats) {
         stats.sessions = self.forwarded_sessions();
-        stats.host_problems = self.host_problems();
+        for (reason, explanation) in self.host_problems() {
+            stats.add_host_problem(reason, explanation);
+        }
         stats.host_problems_since.clone_from(&self.host_problems_since.borrow());
         if let Some(data_plane) = self.data_plane().as_ref() {
             let (traffic, running) = (data_plane.stats(), data_plane.driver());

@@ -71,6 +71,9 @@ pub(crate) enum RpcRequest {
     Count {
         /// Endpoints to count individually.
         endpoints: Vec<SocketAddr>,
+        /// Endpoints whose sessions are also counted for the routes of one namespace.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        within: Vec<(String, SocketAddr)>,
     },
     /// Whether it answers all of these ACME challenges.
     AcmeChallenges(Vec<AcmeChallenge>),
@@ -131,6 +134,9 @@ pub(crate) enum RpcResponse {
         /// The idle ones among each of them, where that is not zero.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         idle_at: Vec<(SocketAddr, u64)>,
+        /// One element for each of the request's `within`.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        within: Vec<NamespaceCount>,
         /// The idle proxied connections, if the node is draining.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         idle: Option<u64>,
@@ -159,6 +165,15 @@ pub(crate) enum RpcResponse {
     Rollout(Vec<RouteObservation>),
     /// No result: the data plane is not running, the request is from another version, or a worker timed out.
     Nothing,
+}
+
+/// The sessions of one namespace's routes to an endpoint.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct NamespaceCount {
+    /// All of them.
+    pub sessions: u64,
+    /// The idle ones.
+    pub idle: u64,
 }
 
 /// The response to a query; `None` if there is none in time.

@@ -10,5 +10,6 @@ pub(crate) mod readiness;
 pub(crate) mod recorder;
 pub(crate) mod reference;
 pub(crate) mod reporter;
+pub(crate) mod server_names;
 pub(crate) mod syslog;
 pub(crate) mod user_events;

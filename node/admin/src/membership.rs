@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use guideway_client::{Access, AccessError, Client, RequestError};
+use guideway_client::{list::Page, nodes::NODES};
 use guideway_config::Config;
 use guideway_consensus::{self as consensus, Founding, InviteError, Joining, LocalClient, LocalClientError};
 use guideway_identity::{JoinToken, KubeconfigServer};
@@ -13,6 +14,7 @@ use guideway_plan::NodeId;
 use guideway_resources::meta::Uid;
 use guideway_resources::resource::AddressUserKind;
 use guideway_state::{Command, Refusal};
+use guideway_wire::{Computed, node::NodeBody};
 use rustix::rand::{GetRandomFlags, getrandom};
 use uuid::Uuid;
 
@@ -83,8 +85,6 @@ pub enum JoinError {
     Admin(#[from] AdminError),
 }
 
-/// API path of the node list.
-const NODES: &str = "/apis/guideway.dev/v1alpha1/nodes";
 /// Timeout for listing nodes.
 const NODES_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -173,13 +173,12 @@ pub async fn kubeconfig_of_all(config: &Config) -> Result<String, KubeconfigErro
     let path = config.data_dir.join(ADMIN_KUBECONFIG);
     let access = Access::from_text(&path, &local_admin_kubeconfig(config)?, None)?;
     let client = Client::new(access, NODES_TIMEOUT);
-    let nodes = client.get(NODES).await?;
-    let named = |node: &serde_json::Value| KubeconfigServer {
-        name: node["metadata"]["name"].as_str().unwrap_or_default().to_owned(),
-        url: node["status"]["apiURL"].as_str().unwrap_or_default().to_owned(),
+    let nodes: Page<Computed<NodeBody>> = client.read(NODES).await?;
+    let named = |node: Computed<NodeBody>| KubeconfigServer {
+        name: node.metadata.name,
+        url: node.body.status.api_url,
     };
-    let nodes = nodes["items"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let mut servers: Vec<KubeconfigServer> = nodes.iter().map(named).collect();
+    let mut servers: Vec<KubeconfigServer> = nodes.items.into_iter().map(named).collect();
     servers.sort_by_key(|server| server.name != config.name);
     for floating in guideway_client::addresses::visible(&client).await? {
         if let Some(address) = floating.address().filter(|_| {
@@ -205,7 +204,7 @@ pub async fn find_node(config: &Config, name: &str) -> Result<Option<NodeId>, Ku
     let client = Client::new(access, NODES_TIMEOUT);
     let members = guideway_client::nodes::nodes(&client).await?;
     let member = members.into_iter().find(|member| member.name == name);
-    Ok(member.and_then(|member| member.id).map(NodeId))
+    Ok(member.map(|member| NodeId(member.id)))
 }
 
 fn join_error(config: &Config, member: &str, error: consensus::JoinError) -> JoinError {

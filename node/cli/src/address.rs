@@ -7,13 +7,14 @@ use clap::Subcommand;
 use guideway_client::addresses::{GROUP, correct_holders, failures, list};
 use guideway_client::nodes::nodes;
 use guideway_client::{self as client, Access, Client, RequestError};
-use guideway_resources::resource::{AddressUserKind, FloatingAddress, MoveReport};
+use guideway_resources::resource::{AddressUserKind, FloatingAddress};
 use guideway_system::text::{columns, terminal};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
 use crate::format::OutputArg;
 use crate::output::first_names;
+use crate::problems::Line;
 
 /// Longer than the API waits for a quorum.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -80,8 +81,13 @@ pub(crate) async fn execute(access: Access, task: Task) -> Result<String, Addres
 fn table(addresses: &[FloatingAddress]) -> String {
     let problems = addresses.iter().flat_map(|address| {
         failures(address).map(|one| {
-            let condition = format!("{}=False ({})", one.condition_type, one.reason);
-            [address.metadata.name.clone(), condition, one.message.clone()]
+            let reason = format!("{}=False ({})", one.condition_type, one.reason);
+            Line {
+                object: address.metadata.name.clone(),
+                reason,
+                text: one.message.clone(),
+                since: None,
+            }
         })
     });
     rows(addresses) + &super::problems::grouped(problems)
@@ -110,21 +116,26 @@ pub(crate) fn rows(addresses: &[FloatingAddress]) -> String {
         rows.push(cells.map(|cell| if cell.is_empty() { "-".to_owned() } else { cell }));
         let failing = status.hook.as_ref().filter(|hook| hook.failures > 0);
         if let Some((hook, error)) = failing.and_then(|hook| Some((&hook.name, hook.last_error.clone()?))) {
-            problems.push([name.clone(), format!("hook {hook}"), error]);
+            problems.push(Line {
+                object: name.clone(),
+                reason: format!("hook {hook}"),
+                text: error,
+                since: None,
+            });
         }
     }
     columns::aligned(&rows, "") + &super::problems::grouped(problems)
 }
 
 /// Waits for the report of the move that `moved` shows. Empty if none comes in time.
-async fn report(client: &Client, path: &str, moved: &Value) -> String {
+async fn report(client: &Client, path: &str, moved: &FloatingAddress) -> String {
     let deadline = Instant::now() + REPORT_DEADLINE;
     while Instant::now() < deadline {
-        let mut now = client.get(path).await.unwrap_or_else(|_| moved.clone());
-        if now["status"]["epoch"] != moved["status"]["epoch"] {
+        let now: FloatingAddress = client.read(path).await.unwrap_or_else(|_| moved.clone());
+        if now.status.epoch != moved.status.epoch {
             break;
         }
-        if let Ok(report) = serde_json::from_value::<MoveReport>(now["status"]["lastMove"]["report"].take()) {
+        if let Some(report) = now.status.last_move.and_then(|last| last.report) {
             return format!("  {}\n", terminal::field(&report.to_string()).replace("; ", "\n  "));
         }
         tokio::time::sleep(POLL).await;
@@ -139,16 +150,16 @@ async fn move_address(
     dry_run: bool,
 ) -> Result<String, AddressError> {
     let path = format!("{GROUP}/floatingaddresses/{address}");
-    let before = client.get(&path).await.map_err(|error| match error {
+    let before: FloatingAddress = client.read(&path).await.map_err(|error| match error {
         RequestError::Refused {
             status: StatusCode::NOT_FOUND,
             ..
         } => AddressError::NotFound(address),
         error => error.into(),
     })?;
-    let successor = before["status"]["successors"][0].as_str().map(str::to_owned);
+    let successor = before.status.successors.first().cloned();
     let to = to.or(successor).ok_or(AddressError::NoSuccessor(address))?;
-    if before["status"]["owner"] == to.as_str() {
+    if before.status.owner.as_ref() == Some(&to) {
         return Ok(format!("{address} is already on node {to}\n"));
     }
     let request = |to: Value| json!({"spec": {"moveTo": to}});
@@ -163,14 +174,14 @@ async fn move_address(
     let deadline = Instant::now() + MOVE_DEADLINE;
     loop {
         // The API may be on the address that is moving, so a request can fail on the way.
-        match client.get(&path).await {
-            Ok(now) if now["status"]["owner"] == to.as_str() => {
+        match client.read::<FloatingAddress>(&path).await {
+            Ok(now) if now.status.owner.as_ref() == Some(&to) => {
                 return Ok(format!(
                     "{address} moved to node {to}\n{}",
                     report(client, &path, &now).await
                 ));
             }
-            Ok(now) if now["spec"]["moveTo"] != to.as_str() => return Err(AddressError::NotMoved { address, to }),
+            Ok(now) if now.spec.move_to.as_ref() != Some(&to) => return Err(AddressError::NotMoved { address, to }),
             _ if Instant::now() >= deadline => {
                 client.merge_patch(&path, &request(Value::Null)).await?;
                 return Err(AddressError::NotMoved { address, to });

@@ -2,6 +2,7 @@
 
 mod prune;
 
+use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,6 +10,8 @@ use std::time::Duration;
 use clap::Args;
 use guideway_client::{self as client, Access, Client, RequestError};
 use guideway_resources::Kind;
+use guideway_system::input;
+use guideway_wire::change_set::{AppliedObject, ChangeSetSpec, ChangeSetStatus};
 use serde_json::{Value, json};
 
 use super::configuration::Scope;
@@ -65,8 +68,11 @@ pub(crate) struct ScopeArgs {
     secrets: bool,
 }
 
+/// More than the API takes in one change, even with comments.
+const MAX_FILE_MIB: u64 = 16;
+
 /// The API's limit for the objects of a ChangeSet.
-const MAX_OBJECTS: usize = 1000;
+const MAX_OBJECTS: usize = 15_000;
 
 /// The options of one ChangeSet.
 #[derive(Clone, Copy)]
@@ -79,7 +85,7 @@ struct Options<'a> {
 
 /// The response to a ChangeSet.
 pub(super) struct Sent {
-    pub(super) status: Value,
+    pub(super) status: ChangeSetStatus,
     pub(super) warnings: Vec<String>,
     /// The manifests of the objects that `--prune` deletes.
     pub(super) pruned: Vec<Value>,
@@ -99,7 +105,7 @@ pub(crate) enum ApplyError {
     Nothing,
     /// The files hold more than one change can.
     #[error(
-        "the input has {0} objects, and one change takes at most {MAX_OBJECTS}; apply it in parts, such as one file at a time"
+        "the input has {0} objects, and one change takes at most {MAX_OBJECTS}; apply each namespace by itself, with -n"
     )]
     TooMany(usize),
     /// The cluster refused one of the objects.
@@ -155,7 +161,7 @@ pub(super) async fn execute(access: Access, arguments: &ApplyArgs) -> Result<(),
     };
     let Sent { status, warnings, .. } = send(&client, &manifests, options).await?;
     client::warn(&warnings);
-    let done = status["objects"].as_array().into_iter().flatten();
+    let done = status.objects.iter();
     // A closed standard output must not prevent the rollback.
     let printed = print(&String::from_iter(
         done.map(|one| line(one, arguments.dry_run)).chain([skipped]),
@@ -181,15 +187,13 @@ async fn send(client: &Client, manifests: &[Manifest], options: Options<'_>) -> 
         return Err(ApplyError::TooMany(manifests.len()));
     }
     let objects: Vec<&Value> = manifests.iter().map(|manifest| &manifest.object).collect();
-    let mut set = json!({
-        "apiVersion": "guideway.dev/v1alpha1",
-        "kind": "ChangeSet",
-        "metadata": { "name": "apply" },
-        "spec": { "objects": objects },
-    });
-    if let Some(within) = options.confirm_within {
-        set["spec"]["confirmWithin"] = Value::from(within);
-    }
+    let mut spec = ChangeSetSpec {
+        objects: json!(objects),
+        confirm_within: json!(options.confirm_within),
+        // An exported file overrides the commands that created its objects.
+        force_managers: json!([guideway_expose::MANAGER, pool::MANAGER]),
+        ..ChangeSetSpec::default()
+    };
     let (namespace, secrets, mut pruned) = (options.scope.namespace.as_deref(), options.scope.secrets, Vec::new());
     if options.scope.prune {
         pruned =
@@ -197,8 +201,8 @@ async fn send(client: &Client, manifests: &[Manifest], options: Options<'_>) -> 
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let reference =
             |one: &Value| manifest::reference(&text(&one["apiVersion"]), &text(&one["kind"]), &one["metadata"]);
-        set["spec"]["deletions"] = pruned.iter().map(reference).collect();
-        set["spec"]["replace"] = Value::Bool(true);
+        spec.deletions = pruned.iter().map(reference).collect();
+        spec.replace = Value::Bool(true);
     }
     let path = format!(
         "/apis/guideway.dev/v1alpha1/namespaces/{}/changesets?fieldValidation=Strict&fieldManager={MANAGER}&force={}{}",
@@ -206,27 +210,28 @@ async fn send(client: &Client, manifests: &[Manifest], options: Options<'_>) -> 
         options.force,
         if options.dry_run { "&dryRun=All" } else { "" },
     );
-    // An exported file overrides the commands that created its objects.
-    set["spec"]["forceManagers"] = json!([guideway_expose::MANAGER, pool::MANAGER]);
-    let response = client.post_warned(&path, &set).await;
-    let (mut response, warnings) = response.map_err(|error| refused(error, manifests))?;
+    let response = client.submit(&path, "apply", spec).await;
+    let (status, warnings) = response.map_err(|error| refused(error, manifests))?;
     Ok(Sent {
-        status: response["status"].take(),
+        status,
         warnings: warnings.iter().map(|warning| located(warning, manifests)).collect(),
         pruned,
     })
 }
 
 /// Formats a result like kubectl: `gateway.gateway.networking.k8s.io/edge created`.
-fn line(done: &Value, dry_run: bool) -> String {
+fn line(done: &AppliedObject, dry_run: bool) -> String {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let object = &done["object"];
+    let object = &done.object.0;
     let kind = text(&object["kind"]).to_lowercase();
     let version = text(&object["apiVersion"]);
     let group = version
         .split_once('/')
         .map_or(String::new(), |(group, _)| format!(".{group}"));
-    let (name, result) = (text(&object["metadata"]["name"]), text(&done["result"]).to_lowercase());
+    let (name, result) = (
+        text(&object["metadata"]["name"]),
+        guideway_wire::name_of(done.result).to_lowercase(),
+    );
     let tried = if dry_run { " (server dry run)" } else { "" };
     format!("{kind}{group}/{name} {result}{tried}\n")
 }
@@ -258,12 +263,13 @@ fn read(path: &Path, is_recursive: bool, manifests: &mut Vec<Manifest>) -> Resul
         source,
     };
     if path == Path::new("-") {
-        let mut text = String::new();
-        io::stdin().read_to_string(&mut text).map_err(failed)?;
+        let text = input::read_text(io::stdin(), MAX_FILE_MIB).map_err(failed)?;
         return parse(path, &text, manifests);
     }
     if !path.is_dir() {
-        let text = std::fs::read_to_string(path).map_err(failed)?;
+        let text = File::open(path)
+            .and_then(|file| input::read_text(file, MAX_FILE_MIB))
+            .map_err(failed)?;
         return parse(path, &text, manifests);
     }
     let entries = std::fs::read_dir(path).map_err(failed)?;
@@ -290,7 +296,10 @@ fn parse(path: &Path, text: &str, manifests: &mut Vec<Manifest>) -> Result<(), A
         path: path.to_owned(),
         problem,
     };
-    let documents: Result<Vec<Value>, _> = serde_saphyr::from_multiple(text);
+    let options = serde_saphyr::options! {
+        budget: serde_saphyr::budget! { max_documents: MAX_OBJECTS + 1, max_nodes: 2_000_000, max_events: 4_000_000 },
+    };
+    let documents: Result<Vec<Value>, _> = serde_saphyr::from_multiple_with_options(text, options);
     // A ConfigMap or a Secret may hold another product's configuration.
     let is_manifest = |document: &Value| {
         document.is_null()
@@ -345,7 +354,7 @@ fn parse(path: &Path, text: &str, manifests: &mut Vec<Manifest>) -> Result<(), A
 /// Converts a rejection, replacing ChangeSet paths with file names.
 fn refused(error: RequestError, manifests: &[Manifest]) -> ApplyError {
     match error {
-        _ if error.is_conflict() && error.message().contains("Apply failed with") => ApplyError::Refused {
+        _ if error.is_field_conflict() => ApplyError::Refused {
             message: located(&error.message(), manifests) + "\nUse --force-conflicts to overwrite these fields.",
         },
         RequestError::Refused { message, status, .. } if status.is_client_error() => ApplyError::Refused {
@@ -410,7 +419,8 @@ mod tests {
     #[test]
     fn result_lines_match_kubectl() {
         let done = |version: &str, kind: &str| json!({"result": "Created", "object": {"apiVersion": version, "kind": kind, "metadata": {"name": "db"}}});
-        let line = |version, kind, dry_run| line(&done(version, kind), dry_run);
+        let line =
+            |version, kind, dry_run| line(&serde_json::from_value(done(version, kind)).expect("a result"), dry_run);
         assert_eq!(line("v1", "Service", false), "service/db created\n");
         let backend = "backend.guideway.dev/db created (server dry run)\n";
         assert_eq!(line("guideway.dev/v1alpha1", "Backend", true), backend);

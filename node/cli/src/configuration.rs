@@ -162,6 +162,13 @@ impl Entry {
         ["namespace", "name"].map(|field| self.manifest["metadata"][field].as_str().unwrap_or_default())
     }
 
+    /// The namespace and the name of the ExposedService that it belongs to.
+    pub(super) fn service(&self) -> Option<[&str; 2]> {
+        let name = self.manifest["metadata"]["labels"][guideway_expose::LABEL].as_str()?;
+        (guideway_expose::KINDS.contains(&self.kind) && guideway_expose::may_belong(name, self.name()[1]))
+            .then(|| [self.name()[0], name])
+    }
+
     /// Whether every cluster has an object of this name.
     pub(super) fn is_permanent(&self) -> bool {
         matches!(
@@ -175,7 +182,7 @@ impl Entry {
     }
 }
 
-fn decode(kind: Kind, manifest: &Value) -> Option<Object> {
+pub(super) fn decode(kind: Kind, manifest: &Value) -> Option<Object> {
     Some(
         Object::decode(kind, manifest.clone(), FieldValidation::Ignore)
             .ok()?

@@ -80,7 +80,7 @@ pub(super) async fn execute(client: &Client, args: &DeleteArgs) -> Result<(), Fa
     };
     let mut seen = BTreeSet::new();
     targets.retain(|target| seen.insert(target.resource.object(&target.namespace, &target.name)));
-    let mut stored: Vec<Target<'_>> = targets.extract_if(.., |target| target.kind().is_some()).collect();
+    let mut stored: Vec<Target<'_>> = targets.extract_if(.., |target| target.is_stored()).collect();
     let mut refusals = Vec::new();
     while !stored.is_empty() {
         let mut batch: Vec<Target<'_>> = stored.drain(..stored.len().min(MAX_TOGETHER)).collect();
@@ -135,13 +135,13 @@ async fn delete_together(
             }
             Err(error) => error,
         };
-        let message = error.message();
-        let located = message
-            .strip_prefix("spec.deletions[")
-            .and_then(|rest| rest.split_once("]: "));
-        match located.and_then(|(index, reason)| Some((index.parse::<usize>().ok()?, reason))) {
+        let located = error.causes().first().and_then(|cause| {
+            let (index, _) = cause.field.strip_prefix("spec.deletions[")?.split_once(']')?;
+            Some((index.parse::<usize>().ok()?, cause.message.clone()))
+        });
+        match located {
             Some((index, reason)) if index < targets.len() => {
-                refusals.extend((!targets.remove(index).is_gone(&error, args)).then(|| reason.to_owned()));
+                refusals.extend((!targets.remove(index).is_gone(&error, args)).then_some(reason));
             }
             _ => return Err(error.into()),
         }
@@ -214,14 +214,15 @@ fn of_files<'a>(args: &DeleteArgs, resources: &'a [Resource]) -> Result<Vec<Targ
 }
 
 impl<'a> Target<'a> {
-    /// `None` if it is not stored, as a session is not.
-    fn kind(&self) -> Option<Kind> {
-        Kind::by_name(&self.resource.group, &self.resource.kind)
+    /// Whether a ChangeSet can delete it, unlike a session.
+    fn is_stored(&self) -> bool {
+        Kind::by_name(&self.resource.group, &self.resource.kind).is_some() || self.resource.kind == "ExposedService"
     }
 
     fn reference(&self) -> Value {
+        let Resource { group, version, .. } = self.resource;
         json!({
-            "apiVersion": self.kind().map(|kind| kind.info().api_version()),
+            "apiVersion": if group.is_empty() { version.clone() } else { format!("{group}/{version}") },
             "kind": self.resource.kind,
             "metadata": {"namespace": self.namespace, "name": self.name},
         })

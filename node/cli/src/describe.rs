@@ -2,9 +2,10 @@
 
 use guideway_client::addresses::GROUP;
 use guideway_client::discovery::{self, Resource};
-use guideway_client::list::matching;
+use guideway_client::list::read_all;
 use guideway_client::{self as client, Client, RequestError};
 use guideway_system::text::{columns, terminal};
+use guideway_wire::{effective_policy::EffectivePolicyBody, event::EventBody, name_of};
 use serde_json::Value;
 
 use super::configuration::without_server_fields;
@@ -118,16 +119,12 @@ async fn settings(client: &Client, resource: &Resource, metadata: &Value) -> Res
         "{GROUP}/namespaces/{namespace}/effectivepolicies/{kind}.{}",
         text(&metadata["name"])
     );
-    let policy = client.find(&path).await?.unwrap_or_default();
-    for setting in policy["status"]["settings"].as_array().into_iter().flatten() {
-        let subjects = Vec::from_iter(setting["appliesTo"].as_array().into_iter().flatten().map(text));
-        let value = setting["value"].as_str().unwrap_or("(you may not read it)").to_owned();
-        rows.push([
-            text(&setting["field"]),
-            text(&setting["source"]),
-            first_names(&subjects),
-            value,
-        ]);
+    let Some(policy) = client.find(&path).await? else {
+        return Ok(rows);
+    };
+    for setting in serde_json::from_value::<EffectivePolicyBody>(policy)?.status.settings {
+        let value = setting.value.unwrap_or_else(|| "(you may not read it)".to_owned());
+        rows.push([setting.field, setting.source, first_names(&setting.applies_to), value]);
     }
     Ok(rows)
 }
@@ -142,12 +139,16 @@ async fn events(client: &Client, resource: &Resource, metadata: &Value) -> Resul
         resource.kind,
         text(&metadata["name"])
     );
-    let events = matching(client, &path, Some(&selector)).await?;
-    let mut rows = Vec::from_iter(
-        events
-            .iter()
-            .map(|event| ["lastTimestamp", "type", "reason", "message"].map(|field| text(&event[field]))),
-    );
+    let events: Vec<EventBody> = read_all(client, &path, Some(&selector)).await?;
+    let row = |event: EventBody| {
+        [
+            event.last_timestamp.to_string(),
+            name_of(event.severity),
+            event.reason.to_string(),
+            event.message,
+        ]
+    };
+    let mut rows = Vec::from_iter(events.into_iter().map(row));
     rows.sort();
     rows.insert(0, ["TIME", "TYPE", "REASON", "MESSAGE"].map(str::to_owned));
     Ok(rows)

@@ -1,31 +1,40 @@
-//! `guideway drain` and `undrain`: create, follow and delete the Drains of an endpoint, a server or a node.
+//! `guideway drain` and `undrain`. A server or an endpoint takes the API's subresource `drain`, and a node a Drain.
 
-use std::collections::BTreeSet;
+mod node;
+
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use guideway_client::addresses::GROUP;
-use guideway_client::change_set::{ChangeSet, delete_all};
-use guideway_client::list::matching;
 use guideway_client::nodes::NODES;
 use guideway_client::{self as client, Client, RequestError};
+use guideway_resources::resource::{AtDeadline, DrainAffinity, DrainPace};
 use guideway_system::text::percent::encoded;
+use guideway_wire::server::{DrainOptions, ServerBody, ServerStatus};
 use hyper::StatusCode;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::manifest;
-use super::wait::{self, Progress, WaitError, condition, message, report};
+use super::expose::dns_label;
+use super::wait::{self, Progress, WaitError, report};
 
-const DRAINS: &str = "/apis/guideway.dev/v1alpha1/drains";
+#[derive(Debug, Args)]
+struct TargetArgs {
+    /// A server by its name or IP address, an endpoint as IP:PORT, or a node by its name. The prefix node/ or server/ decides between
+    /// equal names
+    #[arg(value_parser = target)]
+    target: String,
+    /// Namespace of the server; the routes of other namespaces are not affected. Default: all
+    #[arg(short, long, value_parser = dns_label)]
+    namespace: Option<String>,
+}
 
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("closing").args(["close_after", "close_idle"]).multiple(true))]
 pub(super) struct DrainArgs {
-    /// An endpoint as IP:PORT, every port of a server as IP, or the name of a node
-    #[arg(value_parser = target)]
-    target: Target,
+    #[command(flatten)]
+    target: TargetArgs,
     /// Close the sessions that remain this long after the drain began. Default: never close them
     #[arg(long, value_name = "DURATION", value_parser = wait::duration_text)]
     close_after: Option<String>,
@@ -65,9 +74,8 @@ enum Setting {
 
 #[derive(Debug, Args)]
 pub(super) struct UndrainArgs {
-    /// An endpoint as IP:PORT, every port of a server as IP, or the name of a node
-    #[arg(value_parser = target)]
-    target: Target,
+    #[command(flatten)]
+    target: TargetArgs,
     /// Return once the drain is deleted
     #[arg(long)]
     no_wait: bool,
@@ -77,10 +85,13 @@ pub(super) struct UndrainArgs {
     timeout: Duration,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug)]
 pub(super) enum Target {
-    Endpoint(SocketAddr),
-    /// On the command line also the IP address of a server; see [`resolve`].
+    /// Also a single endpoint.
+    Server {
+        name: String,
+        namespace: Option<String>,
+    },
     Node(String),
 }
 
@@ -90,7 +101,7 @@ pub(super) enum DrainError {
     #[error("{}", with_flags(&.0.message()))]
     Request(#[from] RequestError),
     #[error(
-        "{problem}; `guideway get backends,endpointslices -A` lists endpoints, and `guideway get nodes` lists nodes"
+        "{problem}; `guideway get servers -A` lists servers and their endpoints, and `guideway get nodes` lists nodes"
     )]
     NoTarget { problem: String },
     #[error("the drain of {0} was cancelled")]
@@ -105,187 +116,98 @@ pub(super) enum DrainError {
 
 /// Starts a drain, or updates the one that the target has, and follows it.
 pub(super) async fn drain(client: &Client, args: &DrainArgs) -> Result<String, DrainError> {
-    let stored = matching(client, DRAINS, None).await?;
-    let targets = resolve(client, &args.target, &stored, true).await?;
-    let (mut paths, mut new) = (Vec::new(), Vec::new());
-    for target in &targets {
-        match drains_of(&stored, target).first() {
-            Some(drain) => paths.push(path_of(drain)),
-            None => new.push(checked_manifest(client, args, target).await?),
+    let target = args.target.resolve(client).await;
+    let warnings = match &target {
+        Target::Node(name) => node::drain(client, name, args).await?,
+        Target::Server { .. } => {
+            let stored = find_drain(client, &target.path("0s")).await?;
+            let options = args.options(stored.and_then(|status| status.drain).map(|drain| drain.options));
+            match client.put_warned(&target.path("0s"), &json!(options)).await {
+                Err(error) if error.has_status(StatusCode::NOT_FOUND) => return Err(target.missing()),
+                response => response?.1,
+            }
         }
-    }
-    let existing = paths.len();
-    client::warn(&create(client, &new).await?);
-    paths.extend(new.iter().map(path_of));
-    for path in &paths[..existing] {
-        client::warn(&client.merge_patch(path, &args.patch()).await?.1);
-    }
+    };
+    client::warn(&warnings);
     if args.close_idle.is_some() {
         report(
             "--close-idle cannot see an open transaction, and closes no DirectReturn session, whose replies pass no node",
         );
     }
-    let lines = |state: &str| {
-        String::from_iter(
-            targets
-                .iter()
-                .flat_map(|target| [target.to_string(), format!(" {state}\n")]),
-        )
-    };
     if args.no_wait {
-        return Ok(lines("is draining"));
+        return Ok(format!("{target} is draining\n"));
     }
-    let target = Vec::from_iter(targets.iter().map(ToString::to_string)).join(", ");
     report(&format!(
         "draining {target}; Ctrl-C stops waiting, and `guideway undrain` cancels the drain"
     ));
-    let poll = || async {
-        for path in &paths {
-            if let pending @ Progress::Pending(_) = poll_drain(client, path).await? {
-                return Ok(pending);
-            }
-        }
-        Ok(Progress::Done(()))
-    };
-    match wait::until(args.timeout, poll).await {
-        Ok(()) => Ok(lines("is drained")),
-        Err(WaitError::Request(error)) if error.has_status(StatusCode::NOT_FOUND) => Err(DrainError::Cancelled(target)),
-        Err(cause) => Err(DrainError::Unfinished { target, cause }),
+    match wait::until(args.timeout, || poll_drain(client, &target)).await {
+        Ok(true) => Ok(format!("{target} is drained\n")),
+        Ok(false) => Err(DrainError::Cancelled(target.to_string())),
+        Err(cause) => Err(DrainError::Unfinished {
+            target: target.to_string(),
+            cause,
+        }),
     }
 }
 
-/// Deletes every Drain of the target, and waits until it takes sessions.
+/// Ends the drain of the target, and waits until it takes sessions.
 pub(super) async fn undrain(client: &Client, args: &UndrainArgs) -> Result<String, DrainError> {
-    let stored = matching(client, DRAINS, None).await?;
-    let targets = resolve(client, &args.target, &stored, false).await?;
-    let drains = Vec::from_iter(targets.iter().flat_map(|target| drains_of(&stored, target)));
-    client::warn(&match drains.as_slice() {
-        [] => return Err(DrainError::NotDrained(args.target.clone())),
-        [drain] => client.delete(&path_of(drain)).await?.1,
-        drains => delete_all(client, drains, false).await?,
-    });
-    let mut text = String::new();
-    for target in targets {
-        if args.no_wait {
-            text += &format!("the Drain of {target} is deleted\n");
-            continue;
-        }
-        match wait::until(Some(args.timeout), || poll_service(client, &target)).await {
-            Ok(state) => text += &format!("{target} {state}\n"),
-            Err(cause) => return Err(DrainError::NotInService { target, cause }),
-        }
-    }
-    Ok(text)
-}
-
-/// The target itself, or for a server's IP address its endpoints: those with a Drain, and `with_routes` those of every route.
-async fn resolve(
-    client: &Client,
-    target: &Target,
-    drains: &[Value],
-    with_routes: bool,
-) -> Result<Vec<Target>, DrainError> {
-    let server = match target {
-        Target::Node(name) => name.parse::<IpAddr>().ok().map(|ip| (name, ip.to_canonical())),
-        Target::Endpoint(_) => None,
+    let target = args.target.resolve(client).await;
+    let warnings = match &target {
+        Target::Node(name) => node::undrain(client, name).await?,
+        Target::Server { .. } => match find_drain(client, &target.path("0s")).await? {
+            Some(_) => Some(client.delete(&target.path("0s")).await?.1),
+            // A node that has left the cluster may still have its Drain.
+            None => node::undrain(client, &args.target.target).await.unwrap_or_default(),
+        },
     };
-    let Some((name, ip)) = server else {
-        return Ok(vec![target.clone()]);
-    };
-    // A node may be named by its address.
-    if client
-        .find(&format!("{NODES}/{}", encoded(name)))
-        .await
-        .is_ok_and(|node| node.is_some())
-    {
-        return Ok(vec![target.clone()]);
+    client::warn(&warnings.ok_or_else(|| DrainError::NotDrained(target.clone()))?);
+    if args.no_wait {
+        return Ok(format!("the Drain of {target} is deleted\n"));
     }
-    let mut targets = BTreeSet::from_iter(drains.iter().filter_map(Target::of));
-    if with_routes {
-        for pool in matching(client, &format!("{GROUP}/pools"), None).await? {
-            let endpoints = pool["status"]["endpoints"].as_array().into_iter().flatten();
-            targets.extend(
-                endpoints
-                    .filter_map(|one| one["endpoint"].as_str()?.parse().ok())
-                    .map(Target::endpoint),
-            );
+    match wait::until(Some(args.timeout), || poll_service(client, &target)).await {
+        Ok(state) => Ok(format!("{target} {state}\n")),
+        Err(cause) => Err(DrainError::NotInService { target, cause }),
+    }
+}
+
+/// `None` if there is no such server, or it has no drain.
+async fn find_drain(client: &Client, path: &str) -> Result<Option<ServerStatus>, RequestError> {
+    let server = client.find(path).await?.map(serde_json::from_value::<ServerBody>);
+    Ok(server.transpose()?.map(|server| server.status))
+}
+
+/// Done with false if the drain has been cancelled.
+async fn poll_drain(client: &Client, target: &Target) -> Result<Progress<bool>, RequestError> {
+    let (awaited, end) = match target {
+        Target::Node(name) => match node::find(client, name).await?.first() {
+            Some(drain) => (node::awaited(drain), drain.status.estimated_end),
+            None => return Ok(Progress::Done(false)),
+        },
+        Target::Server { .. } => match find_drain(client, &target.path("0s")).await? {
+            Some(status) => (status.waiting_for, status.drain.and_then(|drain| drain.estimated_end)),
+            None => return Ok(Progress::Done(false)),
+        },
+    };
+    Ok(match (awaited.as_deref().map(with_flags), end) {
+        (None, _) => Progress::Done(true),
+        (Some(awaited), Some(end)) => Progress::Pending(format!("{awaited}; estimated end {end}")),
+        (Some(awaited), None) => Progress::Pending(awaited),
+    })
+}
+
+/// When done, returns the target's state.
+async fn poll_service(client: &Client, target: &Target) -> Result<Progress<&'static str>, RequestError> {
+    if let Target::Node(name) = target {
+        return node::poll_service(client, name).await;
+    }
+    let server: ServerBody = match client.delete(&target.path("1s")).await {
+        Err(error) if error.has_status(StatusCode::NOT_FOUND) => {
+            return Ok(Progress::Done("is no longer drained, and no route uses it"));
         }
-    }
-    targets.retain(|target| matches!(target, Target::Endpoint(address) if address.ip() == ip));
-    if targets.is_empty() {
-        let problem = format!(
-            "no endpoint at {ip} {}",
-            if with_routes {
-                "belongs to a route"
-            } else {
-                "has a Drain"
-            }
-        );
-        return Err(DrainError::NoTarget { problem });
-    }
-    Ok(Vec::from_iter(targets))
-}
-
-async fn checked_manifest(client: &Client, args: &DrainArgs, target: &Target) -> Result<Value, DrainError> {
-    let mut spec = args.settings();
-    spec["target"] = target.manifest();
-    let name = (target.to_string().to_lowercase())
-        .replace(']', "")
-        .replace(|c: char| !c.is_ascii_alphanumeric(), "-");
-    let metadata = json!({ "name": name.trim_end_matches('-') });
-    let drain = manifest::object("guideway.dev/v1alpha1", "Drain", &metadata, &spec);
-    // With --force the API would store a Drain of an unknown target. Here that is a typing error, and the real target would keep its sessions.
-    let mut forced = drain.clone();
-    forced["spec"]["force"] = json!(true);
-    let tried = client.post(&format!("{DRAINS}?dryRun=All"), &forced).await?;
-    let accepted = condition(&tried["status"], "Accepted");
-    if accepted["status"] == "False" {
-        let problem = message(accepted).to_owned();
-        return Err(DrainError::NoTarget { problem });
-    }
-    Ok(drain)
-}
-
-/// Creates all of the Drains or none, and returns the warnings.
-async fn create(client: &Client, drains: &[Value]) -> Result<Vec<String>, RequestError> {
-    let change = ChangeSet {
-        namespace: "default",
-        objects: drains,
-        manager: "guideway-drain",
-        force: false,
+        response => serde_json::from_value(response?.0)?,
     };
-    match drains {
-        [] => Ok(Vec::new()),
-        [drain] => Ok(client.post_warned(DRAINS, drain).await?.1),
-        _ => Ok(change.apply(client).await?.warnings),
-    }
-}
-
-/// References to the target's Drains, whoever created them.
-fn drains_of(drains: &[Value], target: &Target) -> Vec<Value> {
-    let own = drains.iter().filter(|drain| Target::of(drain).as_ref() == Some(target));
-    own.map(|drain| manifest::reference("guideway.dev/v1alpha1", "Drain", &drain["metadata"]))
-        .collect()
-}
-
-fn path_of(drain: &Value) -> String {
-    format!(
-        "{DRAINS}/{}",
-        encoded(drain["metadata"]["name"].as_str().unwrap_or("-"))
-    )
-}
-
-async fn poll_drain(client: &Client, path: &str) -> Result<Progress<()>, RequestError> {
-    let drain = client.get(path).await?;
-    let drained = condition(&drain["status"], "Drained");
-    if drained["status"] == "True" {
-        return Ok(Progress::Done(()));
-    }
-    let awaited = with_flags(message(drained));
-    Ok(Progress::Pending(match drain["status"]["estimatedEnd"].as_str() {
-        Some(end) => format!("{awaited}; estimated end {end}"),
-        None => awaited,
-    }))
+    Ok((server.status.waiting_for).map_or(Progress::Done("is in service"), Progress::Pending))
 }
 
 /// A message of the API, with this command's flags in place of a Drain's fields.
@@ -299,155 +221,102 @@ fn with_flags(message: &str) -> String {
     (flags.iter()).fold(message.to_owned(), |text, (field, flag)| text.replace(field, flag))
 }
 
-/// Polls once. When done, returns the target's state.
-async fn poll_service(client: &Client, target: &Target) -> Result<Progress<&'static str>, RequestError> {
-    const IN_SERVICE: &str = "is in service";
-    let address = match target {
-        Target::Endpoint(address) => address.to_string(),
-        Target::Node(name) => {
-            let Some(node) = client.find(&format!("{NODES}/{}", encoded(name))).await? else {
-                return Ok(Progress::Done("is no longer drained, and is not a member"));
-            };
-            let ready = condition(&node["status"], "Ready");
-            return Ok(if ready["status"] == "True" {
-                Progress::Done(IN_SERVICE)
-            } else {
-                Progress::Pending(format!("{target} is not ready: {}", message(ready)))
-            });
-        }
-    };
-    let mut state = "is no longer drained, and no route uses it";
-    for pool in matching(client, &format!("{GROUP}/pools"), None).await? {
-        let mut endpoints = pool["status"]["endpoints"].as_array().into_iter().flatten();
-        let Some(endpoint) = endpoints.find(|endpoint| endpoint["endpoint"] == address.as_str()) else {
-            continue;
-        };
-        let problem = match endpoint["standing"].as_str() {
-            _ if endpoint["rows"] != endpoint["nextRows"] => "waits for the nodes to activate the new table",
-            Some("Down") => "fails its health check",
-            Some("Draining") => "is terminating, or its Backend has a Drain",
-            _ => {
-                state = IN_SERVICE;
-                continue;
-            }
-        };
-        let route = pool["spec"]["route"].as_str().unwrap_or_default();
-        return Ok(Progress::Pending(format!("{target} of {route} {problem}")));
-    }
-    Ok(Progress::Done(state))
-}
-
 impl DrainArgs {
-    /// The merge patch for an existing Drain.
-    fn patch(&self) -> Value {
-        let mut spec = self.settings();
-        for (setting, field) in [
-            (Setting::CloseAfter, "deadline"),
-            (Setting::CloseAfter, "atDeadline"),
-            (Setting::CloseIdle, "closeIdleAfter"),
-            (Setting::KeepAffinity, "affinity"),
-            (Setting::Rate, "pace"),
-            (Setting::Force, "force"),
-        ] {
-            if self.reset.contains(&setting) && spec.get(field).is_none() {
-                spec[field] = Value::Null;
+    /// The stored options, changed by the flags.
+    fn options(&self, stored: Option<DrainOptions>) -> DrainOptions {
+        let mut options = stored.unwrap_or_default();
+        for setting in &self.reset {
+            match setting {
+                Setting::CloseAfter => (options.deadline, options.at_deadline) = (None, None),
+                Setting::CloseIdle => options.close_idle_after = None,
+                Setting::KeepAffinity => options.affinity = None,
+                Setting::Rate => options.pace = None,
+                Setting::Force => options.force = false,
             }
         }
-        json!({ "spec": spec })
-    }
-
-    /// The fields of `spec` that flags set.
-    fn settings(&self) -> Value {
-        let mut spec = json!({});
+        let duration = |text: &String| serde_json::from_value(json!(text)).ok();
         if let Some(deadline) = &self.close_after {
-            spec["deadline"] = json!(deadline);
-            spec["atDeadline"] = json!("Close");
+            (options.deadline, options.at_deadline) = (duration(deadline), Some(AtDeadline::Close));
         }
         if let Some(idle) = &self.close_idle {
-            spec["closeIdleAfter"] = json!(idle);
+            options.close_idle_after = duration(idle);
         }
         if self.keep_affinity {
-            spec["affinity"] = json!("Keep");
+            options.affinity = Some(DrainAffinity::Keep);
         }
         if let Some(rate) = self.rate {
-            spec["pace"] = json!({ "sessionsPerSecond": rate });
+            options.pace.get_or_insert_with(DrainPace::default).sessions_per_second = rate;
         }
-        if self.force {
-            spec["force"] = json!(true);
+        options.force |= self.force;
+        options
+    }
+}
+
+impl TargetArgs {
+    async fn resolve(&self, client: &Client) -> Target {
+        if let Some(name) = self.target.strip_prefix("node/") {
+            return Target::Node(name.to_owned());
         }
-        spec
+        let may_be_node = self.namespace.is_none() && !self.target.starts_with("server/");
+        // A team may not read the nodes.
+        if may_be_node && let Ok(Some(_)) = client.find(&format!("{NODES}/{}", encoded(&self.target))).await {
+            return Target::Node(self.target.clone());
+        }
+        Target::Server {
+            name: self.target.trim_start_matches("server/").to_owned(),
+            namespace: self.namespace.clone(),
+        }
     }
 }
 
 impl Target {
-    fn endpoint(address: SocketAddr) -> Target {
-        Target::Endpoint(SocketAddr::new(address.ip().to_canonical(), address.port()))
+    /// The path of a server's drain.
+    fn path(&self, wait: &str) -> String {
+        let (name, namespace) = match self {
+            Target::Server { name, namespace } => (name, namespace.as_ref()),
+            Target::Node(name) => (name, None),
+        };
+        let scope = namespace
+            .map(|namespace| format!("/namespaces/{namespace}"))
+            .unwrap_or_default();
+        format!("{GROUP}{scope}/servers/{}/drain?wait={wait}", encoded(name))
     }
 
-    /// The target of a Drain; `None` if it is a Backend.
-    fn of(drain: &Value) -> Option<Target> {
-        let target = &drain["spec"]["target"];
-        if let Some(name) = target["node"]["name"].as_str() {
-            return Some(Target::Node(name.to_owned()));
-        }
-        let ip = target["endpoint"]["ip"].as_str()?.parse().ok()?;
-        let port = u16::try_from(target["endpoint"]["port"].as_u64()?).ok()?;
-        Some(Target::endpoint(SocketAddr::new(ip, port)))
-    }
-
-    /// `spec.target` of a Drain.
-    fn manifest(&self) -> Value {
-        match self {
-            Target::Endpoint(address) => json!({ "endpoint": { "ip": address.ip(), "port": address.port() } }),
-            Target::Node(name) => json!({ "node": { "name": name } }),
-        }
+    fn missing(&self) -> DrainError {
+        let problem = match self {
+            Target::Server { name, .. } if name.parse::<SocketAddr>().is_ok() => {
+                format!("no Backend and no EndpointSlice has an endpoint {name}")
+            }
+            Target::Server { name, .. } => format!("there is no server and no node {name:?}"),
+            Target::Node(name) => format!("there is no node {name:?}"),
+        };
+        DrainError::NoTarget { problem }
     }
 }
 
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Target::Endpoint(address) => write!(f, "endpoint {address}"),
+            Target::Server { name, .. } if name.parse::<SocketAddr>().is_ok() => write!(f, "endpoint {name}"),
+            Target::Server { name, .. } => write!(f, "server {name}"),
             Target::Node(name) => write!(f, "node {name}"),
         }
     }
 }
 
-fn target(text: &str) -> Result<Target, String> {
-    if let Ok(address) = text.parse() {
-        return Ok(Target::endpoint(address));
+/// Writes an address in its canonical form.
+fn target(text: &str) -> Result<String, String> {
+    if let Ok(address) = text.parse::<SocketAddr>() {
+        return Ok(SocketAddr::new(address.ip().to_canonical(), address.port()).to_string());
     }
-    let name = text.strip_prefix("node/").unwrap_or(text);
+    let name = text
+        .strip_prefix("node/")
+        .or(text.strip_prefix("server/"))
+        .unwrap_or(text);
     if name.parse::<IpAddr>().is_err() && (name.is_empty() || name.contains([':', '/'])) {
-        let rule = "must be the name of a node, a server's IP address, or an endpoint as IP:PORT; `guideway get endpointhealths` shows the \
-                    addresses of DNS endpoints";
-        return Err(rule.to_owned());
+        return Err(
+            "must be the name of a node or a server, a server's IP address, or an endpoint as IP:PORT".to_owned(),
+        );
     }
-    Ok(Target::Node(name.to_owned()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn target_round_trips_through_drain_spec() {
-        for (text, shown) in [
-            ("10.0.0.1:80", "endpoint 10.0.0.1:80"),
-            ("[::ffff:10.0.0.1]:80", "endpoint 10.0.0.1:80"),
-            ("[2001:db8::1]:80", "endpoint [2001:db8::1]:80"),
-            ("box-1", "node box-1"),
-            ("node/box-1", "node box-1"),
-        ] {
-            let parsed = target(text).expect(text);
-            assert_eq!(parsed.to_string(), shown);
-            assert_eq!(
-                Target::of(&json!({ "spec": { "target": parsed.manifest() } })),
-                Some(parsed)
-            );
-        }
-        for wrong in ["", "node/", "db.example:80", "backend/db", "10.0.0.1:"] {
-            assert!(target(wrong).is_err(), "{wrong}");
-        }
-    }
+    Ok(text.to_owned())
 }

@@ -9,15 +9,15 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use guideway_client::list;
+use guideway_client::nodes::NODES;
 use guideway_client::{self as client, Access, Client, RequestError};
 use guideway_resources::resource::FloatingAddress;
+use guideway_wire::{Computed, node::NodeBody, pool::PoolBody};
 use hyper::StatusCode;
-use serde_json::Value;
 
 pub(crate) use self::nftables::Chain;
 pub(crate) use self::port::Port;
-
-const NODES: &str = "/apis/guideway.dev/v1alpha1/nodes?resourceVersion=0";
 
 /// Longer than the API waits for the stats of a node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -86,16 +86,15 @@ struct Sources {
 /// Renders the rules.
 pub(crate) async fn print(access: Access, arguments: &PolicyArgs) -> Result<String, PolicyError> {
     let client = Client::new(access, REQUEST_TIMEOUT);
-    let floating = floating_addresses(&client).await?;
-    let mut sources = Sources::of(&client.get(NODES).await?, &floating);
-    for address in listener_sources(&client, &floating).await? {
-        if address.is_ipv4() {
-            &mut sources.v4
-        } else {
-            &mut sources.v6
+    let mut sources = Sources::default();
+    for node in list::local::<Computed<NodeBody>>(&client, NODES).await? {
+        match node.body.status.source_addresses {
+            _ if node.body.status.witness => {}
+            Some(addresses) => sources.add(addresses),
+            None => sources.unknown.push(node.metadata.name),
         }
-        .extend([address]);
     }
+    sources.add(nat_sources(&client).await?);
     if !sources.unknown.is_empty() && !arguments.partial {
         return Err(PolicyError::Unknown { names: sources.unknown });
     }
@@ -108,59 +107,28 @@ pub(crate) async fn print(access: Access, arguments: &PolicyArgs) -> Result<Stri
     })
 }
 
-/// The floating addresses of routes in mode NAT or Auto, in the families that have no source pool.
-async fn listener_sources(api: &Client, floating: &[FloatingAddress]) -> Result<BTreeSet<IpAddr>, RequestError> {
-    let pooled = Vec::from_iter(
-        floating
-            .iter()
-            .filter(|one| one.status.home.is_some())
-            .filter_map(FloatingAddress::address),
-    );
-    let mut addresses = BTreeSet::from_iter(floating.iter().filter_map(FloatingAddress::address));
-    addresses.retain(|address| pooled.iter().all(|source| source.is_ipv4() != address.is_ipv4()));
-    if addresses.is_empty() {
-        return Ok(addresses);
-    }
-    let pools = client::list::matching(api, &format!("{}/pools", client::addresses::GROUP), None).await?;
-    let modes = pools.iter().map(|pool| &pool["spec"]["forwarding"]);
-    let nat = modes.filter(|forwarding| forwarding["mode"] != "DirectReturn");
-    let used = nat
-        .filter_map(|forwarding| forwarding["addresses"].as_array())
-        .flatten();
-    Ok(&addresses & &used.filter_map(|text| text.as_str()?.parse().ok()).collect())
-}
-
-/// Empty if the user's role may not list floating addresses.
-async fn floating_addresses(api: &Client) -> Result<Vec<FloatingAddress>, RequestError> {
-    match client::addresses::list(api).await {
+/// The source addresses of NAT, including those that no route uses yet. Empty if the user's role may not list them.
+async fn nat_sources(api: &Client) -> Result<Vec<IpAddr>, RequestError> {
+    let floating = match client::addresses::list(api).await {
         Err(error) if error.has_status(StatusCode::FORBIDDEN) => {
             client::warn(&["NAT source addresses, if any, are omitted: you may not list floatingaddresses".to_owned()]);
-            Ok(Vec::new())
+            return Ok(Vec::new());
         }
-        listed => listed,
-    }
+        listed => listed?,
+    };
+    let allocated = floating.iter().filter(|address| address.status.home.is_some());
+    let pools: Vec<PoolBody> = list::read_all(api, &format!("{}/pools", client::addresses::GROUP), None).await?;
+    let used = pools
+        .into_iter()
+        .filter_map(|pool| pool.spec.forwarding)
+        .flat_map(|forwarding| forwarding.source_addresses);
+    Ok(allocated.filter_map(FloatingAddress::address).chain(used).collect())
 }
 
 impl Sources {
-    fn of(nodes: &Value, floating: &[FloatingAddress]) -> Sources {
-        let nat_sources = floating.iter().filter(|address| address.status.home.is_some());
-        let mut all: BTreeSet<IpAddr> = nat_sources.filter_map(FloatingAddress::address).collect();
-        let mut sources = Sources::default();
-        for node in guideway_client::nodes::items(nodes).filter(|node| node["status"]["witness"] != true) {
-            match node["status"]["sourceAddresses"].as_array() {
-                Some(addresses) => all.extend(
-                    addresses
-                        .iter()
-                        .filter_map(|text| text.as_str()?.parse::<IpAddr>().ok()),
-                ),
-                None => {
-                    let name = node["metadata"]["name"].as_str().unwrap_or_default();
-                    sources.unknown.push(name.to_owned());
-                }
-            }
-        }
-        (sources.v4, sources.v6) = all.into_iter().partition(IpAddr::is_ipv4);
-        sources
+    fn add(&mut self, addresses: Vec<IpAddr>) {
+        let all = BTreeSet::from_iter(self.v4.drain(..).chain(self.v6.drain(..)).chain(addresses));
+        (self.v4, self.v6) = all.into_iter().partition(IpAddr::is_ipv4);
     }
 
     /// A comment that lists the unresponsive members.
@@ -178,7 +146,6 @@ impl Sources {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use serde_json::json;
 
     use super::*;
 
@@ -194,14 +161,14 @@ mod tests {
     }
 
     pub(super) fn nodes() -> Sources {
-        Sources::of(
-            &json!({"items": [
-                {"metadata": {"name": "a"}, "status": {"sourceAddresses": ["10.0.0.2", "2001:db8::1"]}},
-                {"metadata": {"name": "b"}, "status": {"sourceAddresses": ["10.0.0.1", "10.0.0.2"]}},
-                {"metadata": {"name": "c"}, "status": {}},
-            ]}),
-            &[],
-        )
+        let mut sources = Sources {
+            unknown: vec!["c".to_owned()],
+            ..Sources::default()
+        };
+        for node in [["10.0.0.2", "2001:db8::1"], ["10.0.0.1", "10.0.0.2"]] {
+            sources.add(node.map(|text| text.parse().expect("an address")).into());
+        }
+        sources
     }
 
     #[test]
@@ -212,19 +179,6 @@ mod tests {
         assert_eq!(text(&sources.v6), ["2001:db8::1"]);
         assert_eq!(sources.unknown, ["c"]);
         assert_eq!(sources.remark(), "# Incomplete: no response from c.\n");
-    }
-
-    #[test]
-    fn only_nat_floating_addresses_are_allowed() {
-        let floating = [("10.0.0.100", None), ("10.0.0.111", Some("a"))].map(|(name, home)| {
-            let mut address = FloatingAddress::default();
-            address.metadata.name = name.to_owned();
-            address.status.home = home.map(str::to_owned);
-            address
-        });
-        let nodes = json!({"items": [{"status": {"sourceAddresses": ["10.0.0.1"]}}]});
-        let allowed = Sources::of(&nodes, &floating).v4;
-        assert_eq!(allowed, [IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 111])]);
     }
 
     #[test]

@@ -12,7 +12,8 @@ use std::net::IpAddr;
 use clap::{Args, ValueEnum};
 use guideway_client::addresses::objects;
 use guideway_client::{Access, Client, RequestError};
-use serde_json::Value;
+use guideway_resources::resource::ForwardingMode;
+use guideway_wire::pool::{PoolBody, PoolSpec};
 
 use self::return_path::ReturnPaths;
 use super::address::REQUEST_TIMEOUT;
@@ -74,7 +75,8 @@ pub(super) async fn execute(args: EndpointConfigArgs) -> Result<(), Failure> {
 }
 
 async fn fetch(access: Access) -> Result<(BTreeSet<IpAddr>, ReturnPaths), EndpointConfigError> {
-    let pools: Vec<Value> = objects(&Client::new(access, REQUEST_TIMEOUT), "pools").await?;
+    let pools: Vec<PoolBody> = objects(&Client::new(access, REQUEST_TIMEOUT), "pools").await?;
+    let pools = Vec::from_iter(pools.into_iter().map(|pool| pool.spec));
     let paths = ReturnPaths::of(&pools);
     match direct_return_addresses(&pools) {
         Err(EndpointConfigError::NoRoute) if !paths.is_empty() => Ok((BTreeSet::new(), paths)),
@@ -82,14 +84,13 @@ async fn fetch(access: Access) -> Result<(BTreeSet<IpAddr>, ReturnPaths), Endpoi
     }
 }
 
-fn direct_return_addresses(pools: &[Value]) -> Result<BTreeSet<IpAddr>, EndpointConfigError> {
+fn direct_return_addresses(pools: &[PoolSpec]) -> Result<BTreeSet<IpAddr>, EndpointConfigError> {
     let addresses: BTreeSet<IpAddr> = pools
         .iter()
-        .map(|pool| &pool["spec"]["forwarding"])
-        .filter(|forwarding| forwarding["mode"] == "DirectReturn")
-        .filter_map(|forwarding| forwarding["addresses"].as_array())
-        .flatten()
-        .filter_map(|address| listener_address(address.as_str()?).ok())
+        .filter_map(|pool| pool.forwarding.as_ref())
+        .filter(|forwarding| forwarding.mode == ForwardingMode::DirectReturn)
+        .flat_map(|forwarding| &forwarding.addresses)
+        .filter_map(|address| listener_address(&address.to_string()).ok())
         .collect();
     if addresses.is_empty() {
         return Err(EndpointConfigError::NoRoute);
@@ -164,6 +165,14 @@ mod tests {
         texts.iter().map(|text| listener_address(text).expect(text)).collect()
     }
 
+    pub(super) fn pool_with(mut fields: serde_json::Value) -> PoolSpec {
+        let mut spec = json!({"route": "default/web", "routeKind": "TCPRoute", "rule": 0, "listeners": []});
+        spec.as_object_mut()
+            .expect("an object")
+            .append(fields.as_object_mut().expect("an object"));
+        serde_json::from_value(spec).expect("a pool")
+    }
+
     #[test]
     fn script_suppresses_arp_before_adding_addresses() {
         let script = sh(&addresses(&["2001:db8::100", "192.0.2.100", "::ffff:192.0.2.100"]));
@@ -226,9 +235,9 @@ mod tests {
 
     #[test]
     fn only_direct_return_routes_give_addresses() {
-        let pool = |mode: &str, all: &[&str]| json!({"spec": {"forwarding": {"mode": mode, "addresses": all}}});
+        let pool = |mode: &str, all: &[&str]| pool_with(json!({"forwarding": {"mode": mode, "addresses": all}}));
         let pools = [
-            json!({"spec": {}}),
+            pool_with(json!({})),
             pool("NAT", &["192.0.2.1"]),
             pool("DirectReturn", &["192.0.2.100", "2001:db8::100"]),
             pool("DirectReturn", &["192.0.2.100", "127.0.0.1"]),

@@ -1,5 +1,7 @@
 //! `guideway export`: the configuration as manifests, for version control.
 
+mod services;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -21,6 +23,9 @@ pub(super) struct ExportArgs {
     /// Also print Secrets, unencrypted, and the hashes and role bindings of API tokens
     #[arg(long)]
     secrets: bool,
+    /// Print an ExposedService in place of the objects that it describes exactly
+    #[arg(long)]
+    services: bool,
 }
 
 pub(super) async fn execute(client: &Client, args: &ExportArgs) -> Result<String, GetError> {
@@ -37,9 +42,11 @@ pub(super) async fn execute(client: &Client, args: &ExportArgs) -> Result<String
         warnings.extend(order_gateways(gateways, &addresses::visible(client).await?));
     }
     client::warn(&warnings);
-    Ok(manifest::yaml(&Vec::from_iter(
-        entries.iter().map(Entry::without_defaults),
-    ))?)
+    let manifests = match args.services {
+        true => services::manifests(&entries),
+        false => entries.iter().map(Entry::without_defaults).collect(),
+    };
+    Ok(manifest::yaml(&manifests)?)
 }
 
 fn omissions(entries: &[Entry]) -> Vec<String> {

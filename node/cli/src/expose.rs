@@ -9,8 +9,8 @@ use std::time::Duration;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
 use guideway_client::{self as client, Client, RequestError};
-use guideway_expose::LABEL;
 pub(super) use guideway_expose::dns_label;
+use serde_json::{Map, Value};
 
 use self::request::Written;
 use super::manifest::{self, YamlError};
@@ -28,11 +28,12 @@ pub(super) struct ExposeArgs {
     /// Port to listen on, or several separated by commas; required for a new service
     #[arg(long = "port", value_name = "PORT", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..))]
     ports: Vec<u16>,
-    /// Endpoint, by IP address or DNS name; repeatable, and required for a new service. Without a port, it has those of --port
-    #[arg(long = "to", value_name = "HOST[:PORT]", value_parser = endpoint)]
+    /// Endpoint, by IP address or DNS name; repeatable, and required for a new service. Without a port, it has those of --port.
+    /// NAME names its server, for `drain` and in statistics
+    #[arg(long = "to", value_name = "[NAME=]HOST[:PORT]", value_parser = endpoint)]
     endpoints: Vec<String>,
     /// Add an endpoint to the service, and keep the others; repeatable
-    #[arg(long = "add", value_name = "HOST[:PORT]", value_parser = endpoint, conflicts_with = "endpoints")]
+    #[arg(long = "add", value_name = "[NAME=]HOST[:PORT]", value_parser = endpoint, conflicts_with = "endpoints")]
     added: Vec<String>,
     /// Remove an endpoint, or every endpoint of a server, and keep the others; repeatable. Its TCP connections stay open
     #[arg(long = "remove", value_name = "HOST[:PORT]", value_parser = endpoint, conflicts_with = "endpoints")]
@@ -42,7 +43,7 @@ pub(super) struct ExposeArgs {
     #[arg(long = "weight", value_name = "HOST[:PORT]=N", value_parser = weight)]
     weights: Vec<(String, u32)>,
     /// Standby endpoint, which takes traffic only while no endpoint of --to answers; repeatable
-    #[arg(long = "standby", value_name = "HOST[:PORT]", value_parser = endpoint)]
+    #[arg(long = "standby", value_name = "[NAME=]HOST[:PORT]", value_parser = endpoint)]
     standbys: Vec<String>,
     /// Send all connections to one healthy endpoint, in the order given, and never to two at once; needs a quorum of nodes. The checks
     /// postgresql, mysql and redis then pass only on a server that takes writes
@@ -51,12 +52,19 @@ pub(super) struct ExposeArgs {
     /// Balance UDP instead of TCP
     #[arg(long)]
     udp: bool,
-    /// Pass through TLS connections with this server name, which lets services share a port; repeatable
+    /// Pass through TLS connections with this server name, which lets services share a port; repeatable. '*' takes the names that no
+    /// other service has, and the clients without one
     #[arg(long, value_name = "HOSTNAME", conflicts_with = "udp", value_parser = NonEmptyStringValueParser::new())]
     sni: Vec<String>,
     /// Terminate TLS for the names of --sni with a certificate that is ordered by ACME and renews itself; the endpoints get plaintext
     #[arg(long, requires = "sni")]
     acme: bool,
+    /// Terminate TLS for the names of --sni with the certificate in this Secret; the endpoints get plaintext
+    #[arg(long, value_name = "SECRET", conflicts_with = "acme", value_parser = NonEmptyStringValueParser::new())]
+    certificate: Option<String>,
+    /// Answer each HTTP request with a redirect to HTTPS; such a service has no endpoints
+    #[arg(long, conflicts_with_all = ["endpoints", "added", "standbys", "udp", "sni"])]
+    redirect_to_https: bool,
     /// The ACMEIssuer for --acme. Default: the one named default
     #[arg(long, value_name = "NAME", requires = "acme", value_parser = dns_label)]
     issuer: Option<String>,
@@ -92,6 +100,9 @@ pub(super) struct ExposeArgs {
     /// Let the endpoints see the clients' addresses; they need the rule of `guideway endpoint-config`. The mode defaults to Auto
     #[arg(long)]
     preserve_client_address: bool,
+    /// Send each server the client's address in a PROXY protocol header
+    #[arg(long, value_name = "VERSION", value_parser = ["V1", "V2"], ignore_case = true)]
+    proxy_protocol: Option<String>,
     /// Keep each client address on one server, across all of the service's ports
     #[arg(long)]
     affinity: bool,
@@ -101,6 +112,12 @@ pub(super) struct ExposeArgs {
     /// Close sessions that have had no data for this long. Default: 1h, or 60s with --udp
     #[arg(long, value_name = "DURATION", value_parser = wait::duration_text)]
     idle_timeout: Option<String>,
+    /// Other settings of a ClientTrafficPolicy as YAML, such as '{connection: {connectionLimit: {value: 100}}}'
+    #[arg(long, value_name = "YAML", value_parser = settings)]
+    client_policy: Option<Map<String, Value>>,
+    /// Other settings of a BackendTrafficPolicy as YAML, such as '{loadBalancer: {type: LeastConnections}}'
+    #[arg(long, value_name = "YAML", value_parser = settings)]
+    backend_policy: Option<Map<String, Value>>,
     /// Flags to return to their defaults, separated by commas; other omitted flags keep their stored values
     #[arg(long, value_name = "FLAGS", value_enum, value_delimiter = ',')]
     reset: Vec<Setting>,
@@ -148,6 +165,10 @@ enum Setting {
     Affinity,
     AffinityGroup,
     IdleTimeout,
+    ProxyProtocol,
+    Certificate,
+    ClientPolicy,
+    BackendPolicy,
 }
 
 /// `spec.forwarding.mode` of a BackendTrafficPolicy.
@@ -162,6 +183,17 @@ pub(super) enum Forwarding {
     DirectReturn,
     #[value(name = "Auto")]
     Auto,
+}
+
+impl From<Forwarding> for guideway_expose::Forwarding {
+    fn from(mode: Forwarding) -> Self {
+        match mode {
+            Forwarding::Proxy => Self::Proxy,
+            Forwarding::Nat => Self::Nat,
+            Forwarding::DirectReturn => Self::DirectReturn,
+            Forwarding::Auto => Self::Auto,
+        }
+    }
 }
 
 /// Why a service is not exposed.
@@ -191,6 +223,10 @@ fn check(text: &str) -> Result<String, String> {
     guideway_expose::check_health_check(text).map(|()| text.to_owned())
 }
 
+fn settings(text: &str) -> Result<Map<String, Value>, String> {
+    serde_saphyr::from_str(text).map_err(|error| format!("must be a YAML object with settings of the policy: {error}"))
+}
+
 fn weight(text: &str) -> Result<(String, u32), String> {
     let rule = "must be HOST=N or HOST:PORT=N with a whole number, such as 10.0.0.1:5432=9";
     let (host, weight) = text.rsplit_once('=').ok_or(rule)?;
@@ -199,7 +235,7 @@ fn weight(text: &str) -> Result<(String, u32), String> {
 
 impl ExposeArgs {
     fn delete_command(&self) -> String {
-        format!("guideway delete all -n {} -l {LABEL}={}", self.namespace, self.name)
+        format!("guideway delete exposedservice {} -n {}", self.name, self.namespace)
     }
 }
 
@@ -230,7 +266,7 @@ pub(super) async fn dry_run(client: Option<&Client>, args: &ExposeArgs) -> Resul
 
 fn report(args: &ExposeArgs, written: &Written, suffix: &str) {
     client::warn(&written.applied.warnings);
-    for (result, object) in &written.applied.objects {
+    for (result, object) in written.applied.objects() {
         wait::report(&format!("{} {result}{suffix}", readiness::reference(object)));
     }
     if !written.removed_endpoints.is_empty() {
@@ -258,7 +294,7 @@ pub(super) async fn execute(client: &Client, args: &ExposeArgs) -> Result<String
     }
     let serving = async {
         // Until then, the status may describe the previous configuration.
-        rollout::until_served(client, &written.applied.rollout, args.timeout).await?;
+        rollout::until_served(client, written.applied.status.rollout.as_ref(), args.timeout).await?;
         readiness::serving(client, args, &written).await
     };
     let serving = serving.await.map_err(|cause| ExposeError::NotServing {
@@ -266,17 +302,13 @@ pub(super) async fn execute(client: &Client, args: &ExposeArgs) -> Result<String
         delete: args.delete_command(),
     })?;
     client::warn(&serving.warnings);
-    let route = &serving.route;
-    wait::report(&format!(
-        "survives the loss of a node: {}",
-        super::survival::answer(client, route).await
-    ));
-    let name = ["namespace", "name"].map(|field| route["metadata"][field].as_str().unwrap_or_default());
-    // A role without statistics leaves the notice out.
-    let unfiltered = super::firewall::unfiltered_routes(client, Some(name.into())).await;
-    super::firewall::notice(&unfiltered.unwrap_or_default())
-        .lines()
-        .for_each(wait::report);
+    if let Some(route) = &serving.route {
+        let answer = super::survival::answer(client, route).await;
+        wait::report(&format!("survives the loss of a node: {answer}"));
+        // A role without statistics leaves the notice out.
+        let unfiltered = super::firewall::unfiltered_routes(client, Some((&args.namespace, &args.name))).await;
+        (super::firewall::notice(&unfiltered.unwrap_or_default()).lines()).for_each(wait::report);
+    }
     Ok(serving
         .addresses
         .iter()

@@ -1,10 +1,11 @@
 //! Names the forwarded routes that neither a firewall nor an ACL protects.
 
 use guideway_client::addresses::GROUP;
-use guideway_client::list::matching;
+use guideway_client::list::read_all;
 use guideway_client::{Client, RequestError};
 use guideway_system::text::percent::encoded;
 use guideway_system::text::terminal;
+use guideway_wire::traffic_stats::StatsBody;
 
 /// Their kinds and names: of one route, given as namespace and name, or of all.
 pub(super) async fn unfiltered_routes(
@@ -21,11 +22,13 @@ pub(super) async fn unfiltered_routes(
         format!("{GROUP}{place}/trafficstats"),
         format!("status.unfiltered=true{selector}"),
     );
-    let items = matching(client, &path, Some(&selector)).await?;
-    let names = items.iter().map(|item| {
-        ["routeKind", "route"]
-            .map(|field| item["spec"][field].as_str().unwrap_or_default())
-            .join(" ")
+    let items = read_all::<StatsBody>(client, &path, Some(&selector)).await?;
+    let names = items.into_iter().map(|StatsBody { spec, .. }| {
+        format!(
+            "{} {}",
+            spec.route_kind.unwrap_or_default(),
+            spec.route.unwrap_or_default()
+        )
     });
     Ok(names.collect())
 }

@@ -35,6 +35,12 @@ pub(super) struct GetArgs {
     /// Most objects to show of each type
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,
+    /// closedsessions: only those that ended since this time, such as 2026-01-31T10:32:00+01:00, or within this duration, such as 10m
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// closedsessions: only those that ended until this time, or at least this duration ago
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -58,6 +64,8 @@ pub(super) enum GetError {
     Request(#[from] RequestError),
     #[error(transparent)]
     Yaml(#[from] YamlError),
+    #[error("--since and --until apply only to `guideway get closedsessions`")]
+    Period,
 }
 
 /// The listing of one resource type.
@@ -68,8 +76,17 @@ pub(super) async fn execute(client: &Client, args: &GetArgs) -> Result<(), Failu
     if args.selection.words.is_empty() {
         return print(&types(&resources, args));
     }
-    let selected = args.selection.select(&resources)?;
-    for one in &selected {
+    let mut selected = args.selection.select(&resources)?;
+    let period = [("since", &args.since), ("until", &args.until)];
+    let period = period
+        .into_iter()
+        .filter_map(|(name, time)| Some((name, time.as_deref()?)));
+    let query = crate::sessions::filter::path("", period);
+    for one in &mut selected {
+        if !query.is_empty() && (one.resource.kind != "ClosedSession" || one.name.is_some()) {
+            return Err(GetError::Period.into());
+        }
+        one.query.clone_from(&query);
         require(one.resource, if one.name.is_some() { "get" } else { "list" })?;
     }
     let found = read(client, args, &selected).await.map_err(GetError::from)?;

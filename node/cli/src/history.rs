@@ -8,8 +8,11 @@ use std::io;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use guideway_client::list::Page;
 use guideway_client::{self as client, Client, RequestError};
 use guideway_system::text::columns;
+use guideway_wire::Computed;
+use guideway_wire::revision::{ChangedObject, RevisionBody};
 use serde_json::Value;
 
 use super::exit::Failure;
@@ -82,10 +85,12 @@ async fn list(args: &HistoryArgs) -> Result<(), Failure> {
     if let Some(document) = args.output.document(&list) {
         return print(&document);
     }
+    let page: Page<Computed<RevisionBody>> =
+        serde_json::from_value(list).map_err(|error| HistoryError::Request(error.into()))?;
     let mut rows = vec![["REVISION", "TIME", "AUTHOR", "CHANGES"].map(str::to_owned)];
-    rows.extend(items(&list["items"]).iter().map(row));
+    rows.extend(page.items.iter().map(row));
     print(&columns::aligned(&rows, ""))?;
-    if list["metadata"]["continue"].is_string() {
+    if !page.metadata.next.is_empty() {
         client::warn(&["older revisions are not shown; raise --limit".to_owned()]);
     }
     Ok(())
@@ -95,50 +100,50 @@ async fn newest(client: &Client, limit: u32) -> Result<Value, HistoryError> {
     Ok(client.get(&format!("{REVISIONS}?limit={limit}")).await?)
 }
 
-fn row(revision: &Value) -> [String; 4] {
-    let spec = &revision["spec"];
-    let mut author = text(&spec["author"]).to_owned();
-    if let Some(impersonator) = spec["impersonatedBy"].as_str() {
+fn row(revision: &Computed<RevisionBody>) -> [String; 4] {
+    let RevisionBody { spec, status } = &revision.body;
+    let mut author = spec.author.clone();
+    if let Some(impersonator) = &spec.impersonated_by {
         author += &format!(" (by {impersonator})");
     }
-    let changes = items(&spec["changes"]);
-    let named: Vec<String> = changes.iter().take(NAMED_OBJECTS).map(summary).collect();
+    let named: Vec<String> = spec.changes.iter().take(NAMED_OBJECTS).map(summary).collect();
     let mut what = named.join(", ");
-    if changes.len() > named.len() {
-        what += &format!(" and {} more", changes.len() - named.len());
+    if spec.changes.len() > named.len() {
+        what += &format!(" and {} more", spec.changes.len() - named.len());
     }
-    if let Some(to) = spec["rollbackTo"].as_u64() {
+    if let Some(to) = spec.rollback_to {
         what = format!("rollback to {to}: {what}");
     }
-    if spec["truncated"] == true {
+    if spec.truncated {
         what += " (too large to undo)";
     }
-    if let Some(deadline) = revision["status"]["confirmBy"].as_str() {
+    if let Some(deadline) = status.confirm_by {
         what += &format!(" (awaits confirmation until {deadline})");
     }
-    let time = text(&revision["metadata"]["creationTimestamp"]).to_owned();
-    [spec["number"].to_string(), time, author, what]
+    let time = revision.metadata.creation_timestamp.clone().unwrap_or_default();
+    [spec.number.to_string(), time, author, what]
 }
 
-/// `Backend shop/db configured`
-fn summary(change: &Value) -> String {
-    let action = text(&change["action"]).to_lowercase();
-    format!("{} {action}", object_name(&change["kind"], change))
+/// Such as `Backend shop/db updated`.
+fn summary(change: &ChangedObject) -> String {
+    format!(
+        "{} {}",
+        name_of_change(change),
+        guideway_wire::name_of(change.action).to_lowercase()
+    )
 }
 
-/// `Backend shop/db`, from the `namespace` and `name` in `metadata`.
-fn object_name(kind: &Value, metadata: &Value) -> String {
-    let (kind, name) = (text(kind), text(&metadata["name"]));
-    match text(&metadata["namespace"]) {
+fn name_of_change(change: &ChangedObject) -> String {
+    object_name(
+        &change.kind,
+        change.namespace.as_deref().unwrap_or_default(),
+        &change.name,
+    )
+}
+
+fn object_name(kind: &str, namespace: &str, name: &str) -> String {
+    match namespace {
         "" => format!("{kind} {name}"),
-        namespace => format!("{kind} {namespace}/{name}"),
+        _ => format!("{kind} {namespace}/{name}"),
     }
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-fn items(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
 }

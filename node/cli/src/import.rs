@@ -247,16 +247,7 @@ fn load(path: &Path, expected: Format) -> Result<(String, Vec<u8>), ImportError>
 }
 
 fn read(input: impl Read) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    let mut limited = input.take(MAX_FILE_BYTES + 1);
-    limited.read_to_end(&mut bytes)?;
-    if limited.limit() == 0 {
-        return Err(io::Error::other(format!(
-            "it is larger than {} MiB",
-            MAX_FILE_BYTES >> 20
-        )));
-    }
-    Ok(bytes)
+    guideway_system::input::read(input, MAX_FILE_BYTES >> 20)
 }
 
 /// This machine's files and environment.

@@ -121,7 +121,7 @@ enum Command {
     BgpConfig(BgpConfigArgs),
     #[command(flatten)]
     Objects(objects::Task),
-    /// Create or update up to 1000 objects from manifests, atomically
+    /// Create or update up to 15000 objects from manifests, atomically
     Apply(ApplyCommand),
     #[command(flatten)]
     History(history::Task),

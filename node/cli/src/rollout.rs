@@ -5,7 +5,9 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 use guideway_client::addresses::GROUP;
 use guideway_client::{self as client, Client, RequestError};
-use serde_json::{Value, json};
+use guideway_wire::change_set::ChangeSetStatus;
+use guideway_wire::revision::{RollbackSpec, RollbackStatus};
+use guideway_wire::rollout::{RolloutPhase, RolloutSpec, RolloutStatus};
 
 use super::wait::{self, Progress, WaitError};
 
@@ -44,9 +46,9 @@ pub(super) enum RolloutError {
 }
 
 /// Acts on the status of a ChangeSet as the flags ask.
-pub(super) async fn follow(client: &Client, args: &RolloutArgs, status: &Value) -> Result<(), RolloutError> {
-    let revision = status["revision"].as_u64();
-    if let (Some(revision), Some(deadline)) = (revision, status["confirmBy"].as_str()) {
+pub(super) async fn follow(client: &Client, args: &RolloutArgs, status: &ChangeSetStatus) -> Result<(), RolloutError> {
+    let revision = status.revision;
+    if let (Some(revision), Some(deadline)) = (revision, status.confirm_by) {
         wait::report(&format!(
             "Revision {revision} is rolled back at {deadline} unless you run `guideway confirm {revision}`."
         ));
@@ -54,10 +56,10 @@ pub(super) async fn follow(client: &Client, args: &RolloutArgs, status: &Value) 
     if !(args.wait || args.rollback_on_failure) {
         return Ok(());
     }
-    let spec = &status["rollout"];
-    let verdict = match status.get("losses") {
-        Some(losses) => Ok(Err(lines(losses))),
-        None => wait::until(Some(args.timeout), || review(client, spec)).await,
+    let verdict = match &status.rollout {
+        _ if !status.losses.is_empty() => Ok(Err(status.losses.join("\n"))),
+        Some(spec) => wait::until(Some(args.timeout), || review(client, spec)).await,
+        None => Ok(Ok(())),
     };
     let Err(cause) = verdict.unwrap_or_else(|error| Err(error.to_string())) else {
         wait::report("Every live node serves this change.");
@@ -78,12 +80,15 @@ pub(super) async fn follow(client: &Client, args: &RolloutArgs, status: &Value) 
 }
 
 /// Waits until every live node has applied a change and its listeners work, so that no status predates it.
-pub(super) async fn until_served(client: &Client, rollout: &Value, timeout: Duration) -> Result<(), WaitError> {
-    if !rollout.is_object() {
+pub(super) async fn until_served(
+    client: &Client,
+    rollout: Option<&RolloutSpec>,
+    timeout: Duration,
+) -> Result<(), WaitError> {
+    let Some(mut spec) = rollout.cloned() else {
         return Ok(());
-    }
-    let mut spec = rollout.clone();
-    spec["skipTraffic"] = Value::Bool(true);
+    };
+    spec.skip_traffic = true;
     let poll = || async {
         Ok(match review(client, &spec).await? {
             Progress::Done(Ok(())) => Progress::Done(()),
@@ -95,29 +100,27 @@ pub(super) async fn until_served(client: &Client, rollout: &Value, timeout: Dura
     wait::until(Some(timeout), poll).await
 }
 
-async fn review(client: &Client, spec: &Value) -> Result<Progress<Result<(), String>>, RequestError> {
-    let response = client
-        .post(&format!("{GROUP}/rolloutreviews"), &json!({"spec": spec}))
+async fn review(client: &Client, spec: &RolloutSpec) -> Result<Progress<Result<(), String>>, RequestError> {
+    let (status, _) = client
+        .submit::<RolloutStatus>(&format!("{GROUP}/rolloutreviews"), "review", spec)
         .await?;
-    let messages = &response["status"]["messages"];
-    Ok(match response["status"]["phase"].as_str() {
-        Some("Complete") => Progress::Done(Ok(())),
-        Some("Failed") => Progress::Done(Err(lines(messages))),
-        _ => Progress::Pending(messages[0].as_str().unwrap_or_default().to_owned()),
+    Ok(match status.phase {
+        RolloutPhase::Complete => Progress::Done(Ok(())),
+        RolloutPhase::Failed => Progress::Done(Err(status.messages.join("\n"))),
+        RolloutPhase::Progressing => Progress::Pending(status.messages.into_iter().next().unwrap_or_default()),
     })
 }
 
 async fn roll_back(client: &Client, revision: u64) -> Result<(), RequestError> {
-    let rollback = json!({"spec": {"revision": revision}});
-    let response = client.post(&format!("{GROUP}/rollbacks"), &rollback).await?;
-    let skipped = lines(&response["status"]["skipped"]);
+    let spec = RollbackSpec {
+        revision: revision.into(),
+        ..RollbackSpec::default()
+    };
+    let (status, _) = client
+        .submit::<RollbackStatus>(&format!("{GROUP}/rollbacks"), "rollback", spec)
+        .await?;
     client::warn(&Vec::from_iter(
-        skipped.lines().map(|note| format!("not rolled back: {note}")),
+        status.skipped.iter().map(|note| format!("not rolled back: {note}")),
     ));
     Ok(())
-}
-
-fn lines(texts: &Value) -> String {
-    let texts = texts.as_array().into_iter().flatten().filter_map(Value::as_str);
-    Vec::from_iter(texts).join("\n")
 }

@@ -34,6 +34,8 @@ pub(super) struct Selected<'a> {
     pub(super) name: Option<&'a str>,
     /// Whether a category such as `all` selected it.
     by_category: bool,
+    /// Further parameters of a list, with the question mark.
+    pub(super) query: String,
 }
 
 /// Why the arguments select nothing.
@@ -69,6 +71,7 @@ impl SelectionArgs {
             }
             if let Some(resource) = resources.iter().find(|resource| resource.is_named(kind)) {
                 selected.push(Selected {
+                    query: String::new(),
                     resource,
                     name,
                     by_category: false,
@@ -84,6 +87,7 @@ impl SelectionArgs {
                 return Err(SelectionError::NamedCategory(kind.to_owned()));
             }
             selected.extend(members.into_iter().map(|resource| Selected {
+                query: String::new(),
                 resource,
                 name,
                 by_category: true,
@@ -104,7 +108,8 @@ impl SelectionArgs {
             labels: self.selector.as_deref(),
             fields: self.field_selector.as_deref(),
         };
-        match list(client, &selected.resource.collection(namespace), selectors, limit).await {
+        let path = selected.resource.collection(namespace) + &selected.query;
+        match list(client, &path, selectors, limit).await {
             Err(error) if selected.by_category && error.has_status(StatusCode::FORBIDDEN) => Ok(Listing {
                 warnings: vec![format!("skipped {}: you may not list them", selected.resource.plural)],
                 ..Listing::default()

@@ -1,7 +1,7 @@
 //! `guideway sessions`: the live sessions of the whole cluster, read and closed through the public API of any node.
 
 mod clients;
-mod filter;
+pub(super) mod filter;
 mod kill;
 mod list;
 mod live;

@@ -1,16 +1,20 @@
 //! `guideway stats`: the TrafficStats of routes and endpoints as a table, through the public API.
 
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use guideway_client::list::Page;
 use guideway_client::{self as client, Access, Client, RequestError};
 use guideway_system::text::columns;
 use guideway_system::text::percent::encoded;
+use guideway_wire::traffic_stats::{StatsBody, StatsHistory, StatsScope, StatsState, StatsStatus};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Output;
-use super::problems::{self, Problem};
+use super::problems;
 use super::sessions::size;
 
 /// Longer than the API waits for the slowest node.
@@ -109,15 +113,27 @@ enum Order {
     Response,
 }
 
+/// One TrafficStats, with its JSON for the formats that print that.
+struct Item<'a> {
+    object: &'a Value,
+    body: StatsBody,
+}
+
 /// Runs the command and returns its output.
 pub(crate) async fn execute(access: Access, arguments: &Arguments) -> Result<String, RequestError> {
     let client = Client::new(access, REQUEST_TIMEOUT);
-    let items = fetch(&client, arguments).await?;
+    let objects = fetch(&client, arguments).await?;
+    let items = objects.iter().map(|object| {
+        Ok(Item {
+            object,
+            body: StatsBody::deserialize(object)?,
+        })
+    });
+    let items: Vec<Item<'_>> = items.collect::<Result<_, RequestError>>()?;
     let items = sorted(&items, arguments.sort);
-    let mut found: Vec<Problem> = items.iter().copied().flat_map(problems::of_stats).collect();
     let table = match arguments.output {
         Format::Json | Format::Yaml => {
-            let list = json!({"apiVersion": "guideway.dev/v1alpha1", "kind": "TrafficStatsList", "items": items});
+            let list = json!({"apiVersion": "guideway.dev/v1alpha1", "kind": "TrafficStatsList", "items": Vec::from_iter(items.iter().map(|item| item.object))});
             let output = if arguments.output == Format::Json {
                 Output::Json
             } else {
@@ -141,27 +157,28 @@ pub(crate) async fn execute(access: Access, arguments: &Arguments) -> Result<Str
             columns::aligned(&Vec::from_iter(rows(&items)), "")
         }
     };
-    if arguments.route.is_none() {
-        found.extend(
-            problems::fetch(
-                &client,
-                arguments.namespace.as_deref(),
-                "spec.route=,spec.scope!=Listener",
-            )
-            .await?,
-        );
-    }
-    Ok(match problems::grouped(found.iter().map(Problem::entry)).as_str() {
+    let mut found = problems::fetch(&client, arguments.namespace.as_deref()).await?;
+    let routes = BTreeSet::from_iter(items.iter().filter_map(|item| item.body.spec.route.as_deref()));
+    // The table shows the state of endpoints, and `guideway status` the problems of nodes and addresses.
+    found.retain(|problem| match &*problem.object.kind {
+        "TCPRoute" | "UDPRoute" | "TLSRoute" => {
+            routes.contains(&*format!("{}/{}", problem.object.namespace, problem.object.name))
+        }
+        "Listener" => arguments.listeners,
+        "Endpoint" | "Node" | "FloatingAddress" | "Drain" => false,
+        _ => arguments.route.is_none(),
+    });
+    Ok(match problems::grouped(found.iter().map(Into::into)).as_str() {
         "" => table,
         lines => format!("{table}\nProblems:\n{lines}"),
     })
 }
 
-fn rows(items: &[&Value]) -> impl Iterator<Item = [String; HEADER.len()]> {
-    std::iter::once(HEADER.map(str::to_owned)).chain(items.iter().copied().map(row))
+fn rows(items: &[&Item<'_>]) -> impl Iterator<Item = [String; HEADER.len()]> {
+    std::iter::once(HEADER.map(str::to_owned)).chain(items.iter().map(|item| row(&item.body)))
 }
 
-fn usual_table(items: &[&Value]) -> String {
+fn usual_table(items: &[&Item<'_>]) -> String {
     let rows = rows(items).map(|row| USUAL.map(|column| row[column].clone()));
     columns::aligned(&Vec::from_iter(rows), "")
 }
@@ -185,12 +202,11 @@ async fn fetch(client: &Client, arguments: &Arguments) -> Result<Vec<Value>, Req
     );
     let (mut items, mut warnings, mut token) = (Vec::new(), Vec::new(), String::new());
     loop {
-        let (mut page, warned) = client.get_warned(&format!("{path}&continue={token}")).await?;
+        let (page, warned) = client.get_warned(&format!("{path}&continue={token}")).await?;
+        let page: Page<Value> = serde_json::from_value(page)?;
         warnings.extend(warned);
-        if let Value::Array(more) = page["items"].take() {
-            items.extend(more);
-        }
-        token = encoded(text(&page["metadata"]["continue"]));
+        items.extend(page.items);
+        token = encoded(&page.metadata.next);
         if token.is_empty() {
             warnings.dedup();
             client::warn(&warnings);
@@ -200,27 +216,30 @@ async fn fetch(client: &Client, arguments: &Arguments) -> Result<Vec<Value>, Req
 }
 
 /// The API lists by name, each route directly before its endpoints.
-fn sorted(items: &[Value], order: Order) -> Vec<&Value> {
-    let weight = |item: &Value| {
-        let figure = |pointer: &str| item["status"]["total"].pointer(pointer).and_then(Value::as_f64);
-        match (order, text(&item["status"]["state"])) {
-            (Order::State, "Down") => 3.0,
-            (Order::State, "Degraded") => 2.0,
-            (Order::State, _) => f64::from(u8::from(figure("/rates/errors") > Some(0.0))),
+fn sorted<'a>(items: &'a [Item<'a>], order: Order) -> Vec<&'a Item<'a>> {
+    let weight = |item: &Item<'_>| {
+        let StatsStatus { state, total, .. } = &item.body.status;
+        match (order, state) {
+            (Order::State, StatsState::Down) => 3.0,
+            (Order::State, StatsState::Degraded) => 2.0,
+            (Order::State, _) => f64::from(u8::from(total.rates.errors > 0.0)),
             (Order::Name, _) => 0.0,
-            (Order::Active, _) => figure("/activeSessions").unwrap_or_default(),
-            (Order::Rate, _) => figure("/rates/sessions").unwrap_or_default(),
-            (Order::Response, _) => figure("/responseTime/p90Microseconds").unwrap_or_default(),
-            (Order::Errors, _) => figure("/errors").unwrap_or_default(),
+            (Order::Active, _) => total.active_sessions as f64,
+            (Order::Rate, _) => total.rates.sessions,
+            (Order::Response, _) => total
+                .response_time
+                .as_ref()
+                .map_or(0.0, |time| time.p90_microseconds as f64),
+            (Order::Errors, _) => total.errors as f64,
         }
     };
-    let groups = items.chunk_by(|_, next| next["spec"]["scope"] == "Endpoint");
-    let mut groups: Vec<Vec<&Value>> = groups.map(Vec::from_iter).collect();
+    let groups = items.chunk_by(|_, next| next.body.spec.scope == StatsScope::Endpoint);
+    let mut groups: Vec<Vec<&Item<'_>>> = groups.map(Vec::from_iter).collect();
     for group in &mut groups {
         group[1..].sort_by(|one, other| f64::total_cmp(&weight(other), &weight(one)));
     }
     // One slow endpoint of many does not show in its route's percentile.
-    let of_group = |group: &[&Value]| match (order, group.get(1)) {
+    let of_group = |group: &[&Item<'_>]| match (order, group.get(1)) {
         (Order::Response, Some(slowest)) => weight(group[0]).max(weight(slowest)),
         _ => weight(group[0]),
     };
@@ -228,75 +247,65 @@ fn sorted(items: &[Value], order: Order) -> Vec<&Value> {
     groups.into_iter().flatten().collect()
 }
 
-fn row(item: &Value) -> [String; HEADER.len()] {
-    let (spec, status) = (&item["spec"], &item["status"]);
-    let total = &status["total"];
-    let number = |field: &str| total[field].as_u64().unwrap_or_default();
-    let count = |field: &str| number(field).to_string();
-    let name = match text(&spec["scope"]) {
-        "Endpoint" => format!("  {}", text(&spec["endpoint"])),
-        "Route" => format!("{} {}", text(&spec["routeKind"]), text(&spec["route"])),
-        _ => ["namespace", "gateway", "name"]
-            .map(|part| text(&spec["listener"][part]))
-            .join("/"),
+fn row(StatsBody { spec, status }: &StatsBody) -> [String; HEADER.len()] {
+    let name = match (&spec.endpoint, &spec.route, &spec.listener) {
+        (Some(endpoint), ..) => match &spec.server {
+            Some(server) => format!("  {server}={endpoint}"),
+            None => format!("  {endpoint}"),
+        },
+        (None, Some(route), _) => format!("{} {route}", spec.route_kind.as_deref().unwrap_or_default()),
+        (None, None, Some(listener)) => format!("{}/{}/{}", listener.namespace, listener.gateway, listener.name),
+        (None, None, None) => String::new(),
     };
-    let state = match &status["endpoints"] {
-        Value::Null => text(&status["state"]).to_owned(),
-        endpoints => format!("{} {}/{}", text(&status["state"]), endpoints["up"], endpoints["total"]),
+    let mut state = guideway_wire::name_of(status.state);
+    if let Some(endpoints) = &status.endpoints {
+        state += &format!(" {}/{}", endpoints.up, endpoints.total);
+    }
+    let trend_of = |steps: fn(&StatsHistory) -> &[u64]| match &status.history {
+        Some(history) => trend(steps(history), history.incomplete_steps),
+        None => "-".to_owned(),
     };
+    let total = &status.total;
     [
         name,
         state,
-        count("activeSessions"),
-        count("sessions"),
-        format!("{:.1}/s", total["rates"]["sessions"].as_f64().unwrap_or_default()),
-        size::bytes(number("bytesFromClient")),
-        size::bytes(number("bytesFromEndpoint")),
-        count("errors"),
-        count("connectFailures"),
-        count("retries"),
-        count("denials"),
-        count("timeouts"),
-        count("resets"),
-        milliseconds(&total["connectTime"]["p50Microseconds"]),
-        milliseconds(&total["connectTime"]["p99Microseconds"]),
-        trend(&status["history"]["sessions"], &status["history"]["incompleteSteps"]),
-        trend(&status["history"]["errors"], &status["history"]["incompleteSteps"]),
-        milliseconds(&total["responseTime"]["p90Microseconds"]),
-        milliseconds(&total["endpointRtt"]["p50Microseconds"]),
-        count("endpointRetransmits"),
-        milliseconds(&total["clientRtt"]["p90Microseconds"]),
-        count("clientRetransmits"),
+        total.active_sessions.to_string(),
+        total.sessions.to_string(),
+        format!("{:.1}/s", total.rates.sessions),
+        size::bytes(total.bytes_from_client),
+        size::bytes(total.bytes_from_endpoint),
+        total.errors.to_string(),
+        total.connect_failures.to_string(),
+        total.retries.to_string(),
+        total.denials.to_string(),
+        total.timeouts.to_string(),
+        total.resets.to_string(),
+        milliseconds(total.connect_time.as_ref().map(|time| time.p50_microseconds)),
+        milliseconds(total.connect_time.as_ref().map(|time| time.p99_microseconds)),
+        trend_of(|history| &history.sessions),
+        trend_of(|history| &history.errors),
+        milliseconds(total.response_time.as_ref().map(|time| time.p90_microseconds)),
+        milliseconds(total.endpoint_rtt.as_ref().map(|time| time.p50_microseconds)),
+        total.endpoint_retransmits.to_string(),
+        milliseconds(total.client_rtt.as_ref().map(|time| time.p90_microseconds)),
+        total.client_retransmits.to_string(),
     ]
 }
 
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-fn milliseconds(micros: &Value) -> String {
-    micros
-        .as_f64()
-        .map_or("-".to_owned(), |micros| format!("{:.2}ms", micros / 1000.0))
+fn milliseconds(micros: Option<u64>) -> String {
+    micros.map_or("-".to_owned(), |micros| format!("{:.2}ms", micros as f64 / 1000.0))
 }
 
 /// A sparkline, scaled to its own maximum. Only zero gets the lowest bar, or a dot where a node's share is missing.
-fn trend(steps: &Value, incomplete_steps: &Value) -> String {
-    let steps = steps.as_array().map(Vec::as_slice).unwrap_or_default();
+fn trend(steps: &[u64], incomplete: usize) -> String {
     let width = steps.len().div_ceil(TREND_WIDTH).max(1);
     let chunks = steps.rchunks(width).rev();
-    let sums: Vec<u64> = chunks
-        .map(|chunk| chunk.iter().filter_map(Value::as_u64).sum())
-        .collect();
+    let sums: Vec<u64> = chunks.map(|chunk| chunk.iter().sum()).collect();
     let highest = sums.iter().copied().max().unwrap_or_default();
     if highest == 0 {
         return "-".to_owned();
     }
     let bar = |sum: u64| BARS[usize::try_from((sum * 7).div_ceil(highest)).unwrap_or_default()];
-    let incomplete = incomplete_steps
-        .as_u64()
-        .and_then(|steps| usize::try_from(steps).ok())
-        .unwrap_or(0);
     let gaps = if incomplete == 0 {
         0
     } else {
@@ -311,35 +320,60 @@ fn trend(steps: &Value, incomplete_steps: &Value) -> String {
 mod tests {
     use super::*;
 
+    use guideway_wire::traffic_stats::{Counters, EndpointCounts, Percentiles};
+
+    fn item(scope: StatsScope, state: StatsState, response_time: u64) -> Item<'static> {
+        let mut total = Counters::from(&Default::default());
+        total.response_time = Some(Percentiles {
+            p50_microseconds: 0,
+            p90_microseconds: response_time,
+            p99_microseconds: 0,
+        });
+        let body = json!({"spec": {"scope": scope}, "status": {"state": state, "total": total, "nodes": []}});
+        Item {
+            object: &Value::Null,
+            body: serde_json::from_value(body).expect("statistics"),
+        }
+    }
+
+    fn positions(items: &[Item<'_>], order: Order) -> Vec<usize> {
+        let position = |wanted| items.iter().position(|item| std::ptr::eq(item, wanted));
+        sorted(items, order)
+            .into_iter()
+            .filter_map(|item| position(std::ptr::from_ref(item)))
+            .collect()
+    }
+
     #[test]
     fn trend_shows_small_values_beside_peaks() {
-        assert_eq!(trend(&json!([0, 1, 500, 1000]), &json!(0)), "▁▂▅█");
-        assert_eq!(trend(&json!([0, 1, 0, 0, 1000]), &json!(3)), "·▂·▁█");
-        assert_eq!(trend(&json!([0, 0]), &Value::Null), "-");
-        assert_eq!(trend(&Value::from(vec![1; 30]), &Value::Null), "█".repeat(10));
+        assert_eq!(trend(&[0, 1, 500, 1000], 0), "▁▂▅█");
+        assert_eq!(trend(&[0, 1, 0, 0, 1000], 3), "·▂·▁█");
+        assert_eq!(trend(&[0, 0], 0), "-");
+        assert_eq!(trend(&[1; 30], 0), "█".repeat(10));
     }
 
     #[test]
     fn the_slowest_endpoint_and_its_route_sort_first() {
-        let items = [("Route", 50), ("Endpoint", 50), ("Route", 10), ("Endpoint", 5), ("Endpoint", 900)].map(|(scope, time)| {
-            json!({"spec": {"scope": scope}, "status": {"total": {"responseTime": {"p90Microseconds": time}}}})
-        });
-        assert_eq!(
-            sorted(&items, Order::Response),
-            [2, 4, 3, 0, 1].map(|index| &items[index])
-        );
+        use StatsScope::{Endpoint, Route};
+        let items = [(Route, 50), (Endpoint, 50), (Route, 10), (Endpoint, 5), (Endpoint, 900)];
+        let items = items.map(|(scope, time)| item(scope, StatsState::Up, time));
+        assert_eq!(positions(&items, Order::Response), [2, 4, 3, 0, 1]);
     }
 
     #[test]
     fn usual_columns_fit_into_120() {
-        let total = json!({
-            "activeSessions": 12_000, "sessions": 12_345_678, "rates": {"sessions": 1234.5}, "bytesFromClient": 1_500_000,
-            "bytesFromEndpoint": 1_500_000, "errors": 1234, "connectFailures": 1234, "responseTime": {"p90Microseconds": 123_456},
+        let mut route = item(StatsScope::Route, StatsState::Degraded, 123_456);
+        let StatsBody { spec, status } = &mut route.body;
+        (spec.route_kind, spec.route) = (Some("TCPRoute".into()), Some("default/postgres".to_owned()));
+        status.endpoints = Some(EndpointCounts { up: 2, total: 3 });
+        let history = json!({
+            "end": "2026-01-31T12:00:00Z", "incompleteSteps": 0, "stepSeconds": 10, "sessions": vec![1; 30],
+            "activeSessions": [], "errors": [], "bytesFromClient": [], "bytesFromEndpoint": [],
         });
-        let route = json!({
-            "spec": {"scope": "Route", "routeKind": "TCPRoute", "route": "default/postgres"},
-            "status": {"state": "Degraded", "endpoints": {"up": 2, "total": 3}, "total": total, "history": {"sessions": vec![1; 30]}},
-        });
+        status.history = serde_json::from_value(history).expect("a history");
+        let total = &mut status.total;
+        (total.active_sessions, total.sessions, total.rates.sessions) = (12_000, 12_345_678, 1234.5);
+        (total.bytes_from_client, total.bytes_from_endpoint, total.errors) = (1_500_000, 1_500_000, 1234);
         let table = usual_table(&[&route]);
         assert!(table.lines().all(|line| line.chars().count() <= 120), "{table}");
         assert!(table.contains("123.46ms"), "{table}");
@@ -347,14 +381,10 @@ mod tests {
 
     #[test]
     fn failing_routes_sort_first_with_endpoints() {
-        let items = [
-            ("Route", "Up"),
-            ("Endpoint", "Up"),
-            ("Route", "Degraded"),
-            ("Endpoint", "Down"),
-        ]
-        .map(|(scope, state)| json!({"spec": {"scope": scope}, "status": {"state": state}}));
-        let expected = [&items[2], &items[3], &items[0], &items[1]];
-        assert_eq!(sorted(&items, Order::State), expected);
+        use StatsScope::{Endpoint, Route};
+        use StatsState::{Degraded, Down, Up};
+        let items = [(Route, Up), (Endpoint, Up), (Route, Degraded), (Endpoint, Down)];
+        let items = items.map(|(scope, state)| item(scope, state, 0));
+        assert_eq!(positions(&items, Order::State), [2, 3, 0, 1]);
     }
 }

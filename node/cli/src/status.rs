@@ -1,19 +1,21 @@
 //! `guideway status`: the nodes of a cluster and what is wrong with its listeners and routes, read through the
 //! public API.
 
-mod list;
-mod listeners;
 mod writers;
 
 use std::time::Duration;
 
 use guideway_client::addresses::GROUP;
-use guideway_client::nodes::{NodeRow, Staleness, items, nodes};
+use guideway_client::list::{Page, local};
+use guideway_client::nodes::{NodeRow, nodes};
 use guideway_client::{Access, Client, RequestError};
 use guideway_dataplane::Driver;
 use guideway_resources::resource::FloatingAddress;
 use guideway_system::text::columns;
-use serde::Serialize;
+use guideway_wire::node::NodeStaleness as Staleness;
+use guideway_wire::problem::{ProblemBody, ProblemSeverity};
+use guideway_wire::revision::RevisionBody;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::survival::{self, RouteSurvival};
@@ -48,11 +50,7 @@ pub(crate) struct Report {
     nodes: Vec<NodeRow>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     addresses: Vec<FloatingAddress>,
-    /// The API's list of problems. The next two fields have a part of it, in the form of earlier releases.
-    all_problems: Vec<list::Entry>,
-    problems: Vec<listeners::Problem>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    traffic_problems: Vec<problems::Problem>,
+    all_problems: Vec<ProblemBody>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     unconfirmed_revisions: Vec<Value>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -68,39 +66,31 @@ pub(crate) struct Report {
 pub(crate) async fn fetch(access: Access) -> Result<Report, StatusError> {
     let client = Client::new(access, REQUEST_TIMEOUT);
     // Both wait for a node that does not respond.
-    let traffic = problems::fetch(&client, None, "spec.scope!=Endpoint");
-    let (nodes, traffic, listed) = tokio::join!(nodes(&client), traffic, list::fetch(&client));
-    let (nodes, mut traffic_problems) = (nodes?, if_available(traffic)?);
-    traffic_problems.retain(|problem| problem.scope != "Listener" || problem.object.contains("/ListenerSet:"));
-    let unconfirmed = format!("{GROUP}/revisions?resourceVersion=0&fieldSelector=status.phase%3DAwaitingConfirmation");
-    let unconfirmed = if_available(client.get(&unconfirmed).await)?;
+    let (nodes, all_problems) = tokio::join!(nodes(&client), problems::fetch(&client, None));
+    let (nodes, all_problems) = (nodes?, all_problems?);
     // Local state is enough, and it is there also without a quorum, when the status is wanted most.
-    let gateways = client.get(&format!("{GATEWAY_API}/gateways?resourceVersion=0")).await?;
+    let unconfirmed = format!("{GROUP}/revisions?resourceVersion=0&fieldSelector=status.phase%3DAwaitingConfirmation");
+    let unconfirmed = client.read::<Page<Value>>(&unconfirmed).await;
+    let mut unconfirmed_revisions = if_available(unconfirmed.map(|page| page.items))?;
+    unconfirmed_revisions.retain(|one| RevisionBody::deserialize(one).is_ok_and(|one| one.status.message.is_none()));
     let mut addresses = guideway_client::addresses::visible(&client).await?;
     guideway_client::addresses::correct_holders(&mut addresses, &nodes);
     let mut survival = Vec::new();
-    for routes in survival::ROUTES {
-        let list = client.get(&format!("{GATEWAY_API}/{routes}?resourceVersion=0")).await;
-        survival.extend(survival::of_list(&if_available(list)?));
+    for (kind, plural) in survival::ROUTES {
+        let routes = if_available(local(&client, &format!("{GATEWAY_API}/{plural}")).await)?;
+        survival.extend(survival::of_list(kind, &routes));
     }
-    let backends = if_available(client.get(&format!("{GROUP}/backends?resourceVersion=0")).await)?;
-    let mut report = Report {
-        all_problems: Vec::new(),
+    let backends = if_available(local(&client, &format!("{GROUP}/backends")).await)?;
+    Ok(Report {
+        all_problems,
         unfiltered_routes: if_available(firewall::unfiltered_routes(&client, None).await)?,
-        writers: writers::of_list(&backends),
+        writers: writers::of_list(backends),
         survival,
         server: client.server().to_owned(),
         nodes,
         addresses,
-        problems: items(&gateways).flat_map(listeners::problems).collect(),
-        traffic_problems,
-        unconfirmed_revisions: items(&unconfirmed)
-            .filter(|one| one["status"]["message"].is_null())
-            .cloned()
-            .collect(),
-    };
-    report.all_problems = if_available(listed.map(Some))?.unwrap_or_else(|| list::without_statistics(&report));
-    Ok(report)
+        unconfirmed_revisions,
+    })
 }
 
 /// Empty where the user's role does not include the resource.
@@ -128,7 +118,10 @@ impl Report {
                 ),
             }));
         }
-        match self.all_problems.iter().filter(|problem| problem.fails_check()).count() {
+        // A server that is down or drained while others serve does not fail the check.
+        let fails =
+            |problem: &&ProblemBody| matches!(problem.severity, ProblemSeverity::Critical | ProblemSeverity::Error);
+        match self.all_problems.iter().filter(fails).count() {
             problems @ 1.. if check => Err(StatusError::Problems(problems)),
             _ => Ok(()),
         }
@@ -173,15 +166,12 @@ impl Report {
         text += &writers::table(&self.writers);
         text += &survival::summary(
             &self.survival,
-            self.nodes
-                .iter()
-                .filter(|node| node.live == Some(true) && !node.witness)
-                .count(),
+            self.nodes.iter().filter(|node| node.live && !node.witness).count(),
         );
         text += &firewall::notice(&self.unfiltered_routes);
         text += &self.problem_list();
-        for revision in &self.unconfirmed_revisions {
-            let (number, seconds) = (&revision["spec"]["number"], &revision["status"]["remainingSeconds"]);
+        for revision in self.unconfirmed_revisions.iter().flat_map(RevisionBody::deserialize) {
+            let (number, seconds) = (revision.spec.number, revision.status.remaining_seconds.unwrap_or(0));
             text += &format!(
                 "Revision {number} is rolled back in {seconds} s unless you run `guideway confirm {number}`.\n"
             );
@@ -190,7 +180,14 @@ impl Report {
     }
 
     fn problem_list(&self) -> String {
-        let mut text = list::text(&self.all_problems);
+        let mut text = match self.all_problems.len() {
+            0 => "\nNo listener has a problem.\n".to_owned(),
+            count => format!("\nProblems: {count}\n"),
+        };
+        for group in self.all_problems.chunk_by(|one, other| one.severity == other.severity) {
+            let severity = guideway_wire::name_of(group[0].severity);
+            text += &format!("{severity}:\n{}", problems::grouped(group.iter().map(Into::into)));
+        }
         if let Some((_, staleness)) = self.staleness() {
             text += &format!("The listeners' conditions date from {}.\n", staleness.since);
         }
@@ -201,7 +198,7 @@ impl Report {
     fn witness_notice(&self) -> Option<String> {
         let (witnesses, nodes): (Vec<_>, Vec<_>) = self.nodes.iter().partition(|node| node.witness);
         let [witness] = witnesses.as_slice() else { return None };
-        let are_voting = nodes.iter().all(|node| node.live == Some(true) && node.votes());
+        let are_voting = nodes.iter().all(|node| node.live && node.votes());
         (are_voting && nodes.len() >= 3 && nodes.len() % 2 == 1).then(|| {
             format!(
                 "With {} nodes, the cluster survives as many failures without its witness. Remove it: `guideway remove {}`.\n",
@@ -213,10 +210,10 @@ impl Report {
 
     /// The next step of an upgrade that is not finalized.
     fn upgrade_notice(&self) -> Option<String> {
-        let level = self.nodes.first()?.cluster_level?;
-        let newest = self.nodes.iter().filter_map(|node| node.supported_level).max();
+        let level = self.nodes.first()?.cluster_level;
+        let newest = self.nodes.iter().map(|node| node.supported_level).max();
         let newest = newest.filter(|newest| *newest > level)?;
-        let older = self.nodes.iter().filter(|node| node.supported_level < Some(newest));
+        let older = self.nodes.iter().filter(|node| node.supported_level < newest);
         let older: Vec<&str> = older.map(|node| node.name.as_str()).collect();
         let next = match older.as_slice() {
             [] => "Run".to_owned(),
@@ -233,9 +230,23 @@ mod tests {
     use super::*;
     use serde_json::json;
 
+    /// The row of a node with these fields, and usual values in the others.
+    fn row(fields: &Value) -> NodeRow {
+        let mut node = json!({"metadata": fields["metadata"], "status": {
+            "id": 1, "role": "follower", "live": true, "version": "1", "supportedLevel": 1, "clusterLevel": 1,
+            "peerAddress": "", "apiURL": "", "metricsURL": "", "addresses": [], "conditions": []}});
+        node["metadata"]["uid"] = json!("");
+        for (name, value) in fields["status"].as_object().expect("a status") {
+            node["status"][name] = value.clone();
+        }
+        serde_json::from_value::<guideway_wire::Computed<_>>(node)
+            .expect("a node")
+            .into()
+    }
+
     #[test]
     fn a_node_that_does_not_answer_shows_dashes() {
-        let row = NodeRow::of(&json!({
+        let row = row(&json!({
             "metadata": {"name": "node-2"},
             "status": {"id": 2, "role": "follower", "live": false, "dataAddress": "127.0.0.2", "version": "0.1.0"}
         }));
@@ -259,14 +270,14 @@ mod tests {
 
     #[test]
     fn wildcard_node_shows_its_peer_address() {
-        let row = NodeRow::of(&json!({"status": {"peerAddress": "192.0.2.1:7444"}}));
+        let row = row(&json!({"status": {"peerAddress": "192.0.2.1:7444"}}));
         assert_eq!(row.cells()[4], "192.0.2.1");
     }
 
     #[test]
     fn a_node_without_io_uring_says_why() {
         let node = |name: &str, driver: &str, reason: &str| {
-            NodeRow::of(&json!({
+            row(&json!({
                 "metadata": {"name": name},
                 "status": {"driver": {"name": driver, "reason": reason}}
             }))
@@ -292,7 +303,7 @@ mod tests {
         let notice = |cluster: u32, supported: [u32; 2]| {
             let node = |(name, level)| {
                 let status = json!({"clusterLevel": cluster, "supportedLevel": level});
-                NodeRow::of(&json!({"metadata": {"name": name}, "status": status}))
+                row(&json!({"metadata": {"name": name}, "status": status}))
             };
             let report = Report {
                 server: String::new(),
@@ -317,7 +328,7 @@ mod tests {
     fn a_witness_beside_three_nodes_is_spare() {
         let advises = |nodes: usize, is_live: bool| {
             let member = |name: String, witness: bool, live: bool| {
-                NodeRow::of(
+                row(
                     &json!({"metadata": {"name": name}, "status": {"role": "follower", "live": live, "witness": witness}}),
                 )
             };

@@ -3,15 +3,26 @@
 use std::collections::BTreeMap;
 
 use guideway_client::Client;
-use guideway_client::nodes::{items, nodes};
-use guideway_status::condition::{ACCEPTED, RESOLVED_REFS, SURVIVES_NODE_LOSS};
-use serde::Serialize;
-use serde_json::Value;
+use guideway_client::nodes::nodes;
+use guideway_resources::meta::{Condition, ConditionStatus, ObjectMeta};
+use guideway_resources::resource::RouteStatus;
+use guideway_status::condition::{ACCEPTED, PROXIED_CONNECTIONS, RESOLVED_REFS, SURVIVES_NODE_LOSS};
+use serde::{Deserialize, Serialize};
 
-use super::wait::{condition, message};
+/// The kinds of routes, and their collections below the Gateway API's path.
+pub(super) const ROUTES: [(&str, &str); 3] = [
+    ("TCPRoute", "tcproutes"),
+    ("UDPRoute", "udproutes"),
+    ("TLSRoute", "tlsroutes"),
+];
 
-/// The collections of routes, below the Gateway API's path.
-pub(super) const ROUTES: [&str; 3] = ["tcproutes", "udproutes", "tlsroutes"];
+/// The part that all kinds of routes have.
+#[derive(Debug, Deserialize)]
+pub(super) struct Route {
+    pub(super) metadata: ObjectMeta,
+    #[serde(default)]
+    status: RouteStatus,
+}
 
 /// The routes that the text of `guideway status` names for each answer.
 const MAX_NAMED: usize = 10;
@@ -30,17 +41,20 @@ pub(super) struct RouteSurvival {
     survives: bool,
     reason: String,
     message: String,
+    /// Says how many of its open connections would not survive.
+    #[serde(skip)]
+    exception: Option<String>,
 }
 
 /// `yes (NAT)`, or `no` with the reason.
-pub(super) async fn answer(client: &Client, route: &Value) -> String {
-    let Some(survival) = RouteSurvival::from_condition(route) else {
+pub(super) async fn answer(client: &Client, route: &Route) -> String {
+    let Some(survival) = RouteSurvival::from_condition("", route) else {
         return ONLY_FORWARDED.to_owned();
     };
     // A tenant may not list the nodes.
     let is_alone = nodes(client)
         .await
-        .is_ok_and(|nodes| nodes.iter().filter(|node| node.live == Some(true)).count() < 2);
+        .is_ok_and(|nodes| nodes.iter().filter(|node| node.live).count() < 2);
     match survival.survives && is_alone {
         true => format!("no, because no other node is live; the mode is {}", survival.reason),
         false => survival.answer(),
@@ -48,19 +62,24 @@ pub(super) async fn answer(client: &Client, route: &Value) -> String {
 }
 
 /// The message of the route's `SurvivesNodeLoss` condition, if its status is Unknown.
-pub(super) fn pending_step(route: &Value) -> Option<&str> {
-    let unknown = conditions(route, SURVIVES_NODE_LOSS).find(|found| found["status"] == "Unknown");
-    unknown.map(message)
+pub(super) fn pending_step(route: &Route) -> Option<&str> {
+    let unknown = route
+        .conditions(SURVIVES_NODE_LOSS)
+        .find(|found| found.status == ConditionStatus::Unknown)?;
+    Some(&unknown.message)
 }
 
 /// The answers for the attached routes of a list.
-pub(super) fn of_list(list: &Value) -> impl Iterator<Item = RouteSurvival> {
-    let has = |route: &Value, name: &'static str| conditions(route, name).any(|found| found["status"] == "True");
-    let attached = items(list).filter(move |route| has(route, ACCEPTED));
+pub(super) fn of_list(kind: &str, routes: &[Route]) -> impl Iterator<Item = RouteSurvival> {
+    let attached = routes.iter().filter(|route| route.has(ACCEPTED));
     attached.filter_map(move |route| {
         // Without a valid backendRef a route has no condition, whatever its mode.
-        let proxied = || has(route, RESOLVED_REFS).then(|| RouteSurvival::new(route, false, "Proxy", ONLY_FORWARDED));
-        RouteSurvival::from_condition(route).or_else(proxied)
+        let proxied = || {
+            route
+                .has(RESOLVED_REFS)
+                .then(|| RouteSurvival::new(kind, route, false, "Proxy", ONLY_FORWARDED))
+        };
+        RouteSurvival::from_condition(kind, route).or_else(proxied)
     })
 }
 
@@ -106,41 +125,46 @@ pub(super) fn summary(routes: &[RouteSurvival], live_nodes: usize) -> String {
     text
 }
 
-fn conditions<'a>(route: &'a Value, name: &'static str) -> impl Iterator<Item = &'a Value> {
-    let parents = route["status"]["parents"].as_array().into_iter().flatten();
-    parents
-        .map(move |parent| condition(parent, name))
-        .filter(|found| !found.is_null())
+impl Route {
+    fn conditions(&self, name: &'static str) -> impl Iterator<Item = &Condition> {
+        let all = self.status.parents.iter().flat_map(|parent| &parent.conditions);
+        all.filter(move |condition| condition.condition_type == name)
+    }
+
+    fn has(&self, name: &'static str) -> bool {
+        self.conditions(name).any(|found| found.status == ConditionStatus::True)
+    }
 }
 
 impl RouteSurvival {
-    fn new(route: &Value, survives: bool, reason: &str, message: &str) -> RouteSurvival {
-        let metadata = &route["metadata"];
-        let [kind, namespace, name] =
-            [&route["kind"], &metadata["namespace"], &metadata["name"]].map(|field| field.as_str().unwrap_or_default());
+    fn new(kind: &str, route: &Route, survives: bool, reason: &str, message: &str) -> RouteSurvival {
         RouteSurvival {
-            route: format!("{kind} {namespace}/{name}"),
+            route: format!("{kind} {}/{}", route.metadata.namespace, route.metadata.name),
             survives,
             reason: reason.to_owned(),
             message: message.to_owned(),
+            exception: route
+                .conditions(PROXIED_CONNECTIONS)
+                .next()
+                .map(|found| found.message.clone()),
         }
     }
 
     /// From the worst of its parents' conditions.
-    fn from_condition(route: &Value) -> Option<RouteSurvival> {
-        let worst = conditions(route, SURVIVES_NODE_LOSS).min_by_key(|found| found["status"] == "True")?;
-        let (survives, reason) = (worst["status"] == "True", worst["reason"].as_str().unwrap_or_default());
-        Some(RouteSurvival::new(route, survives, reason, message(worst)))
+    fn from_condition(kind: &str, route: &Route) -> Option<RouteSurvival> {
+        let worst = route
+            .conditions(SURVIVES_NODE_LOSS)
+            .min_by_key(|found| found.status == ConditionStatus::True)?;
+        let survives = worst.status == ConditionStatus::True;
+        Some(RouteSurvival::new(kind, route, survives, &worst.reason, &worst.message))
     }
 
     fn answer(&self) -> String {
-        match self.survives {
-            true if self.reason == PARTIAL => format!("yes ({}): {}", self.reason, self.message),
-            true => match self.message.split_once("; ") {
-                Some((_, exception)) => format!("yes ({}), but {exception}", self.reason),
-                None => format!("yes ({})", self.reason),
-            },
-            false => format!("no ({}): {}", self.reason, self.message),
+        match (self.survives, &self.exception) {
+            (true, _) if self.reason == PARTIAL => format!("yes ({}): {}", self.reason, self.message),
+            (true, Some(exception)) => format!("yes ({}), but {exception}", self.reason),
+            (true, None) => format!("yes ({})", self.reason),
+            (false, _) => format!("no ({}): {}", self.reason, self.message),
         }
     }
 }
@@ -151,15 +175,18 @@ mod tests {
 
     use super::*;
 
-    fn route(name: &str, accepted: &str, survival: Option<[&str; 3]>) -> Value {
+    fn route(name: &str, accepted: &str, survival: Option<[&str; 3]>) -> Route {
+        let condition = |kind: &str, [status, reason, message]: [&str; 3]| json!({"type": kind, "status": status, "reason": reason, "message": message, "lastTransitionTime": "2026-01-01T00:00:00Z"});
         let mut conditions = vec![
-            json!({"type": ACCEPTED, "status": accepted}),
-            json!({"type": RESOLVED_REFS, "status": "True"}),
+            condition(ACCEPTED, [accepted, "", ""]),
+            condition(RESOLVED_REFS, ["True", "", ""]),
         ];
-        conditions.extend(survival.map(|[status, reason, message]| {
-            json!({"type": SURVIVES_NODE_LOSS, "status": status, "reason": reason, "message": message})
-        }));
-        json!({"kind": "TCPRoute", "metadata": {"namespace": "a", "name": name}, "status": {"parents": [{"conditions": conditions}]}})
+        conditions.extend(survival.map(|survival| condition(SURVIVES_NODE_LOSS, survival)));
+        conditions.extend((name == "early").then(|| condition(PROXIED_CONNECTIONS, ["True", "Open", "2 are proxied"])));
+        let parent =
+            json!({"parentRef": {"name": "g"}, "controllerName": "guideway.dev/test", "conditions": conditions});
+        let route = json!({"metadata": {"namespace": "a", "name": name}, "status": {"parents": [parent]}});
+        serde_json::from_value(route).expect("a route")
     }
 
     #[test]
@@ -172,7 +199,7 @@ mod tests {
             route("unattached", "False", None),
         ];
         routes.extend((0..12).map(|number| route(&format!("p{number}"), "True", None)));
-        let routes: Vec<RouteSurvival> = of_list(&json!({"items": routes})).collect();
+        let routes: Vec<RouteSurvival> = of_list("TCPRoute", &routes).collect();
         let text = summary(&routes, 3);
         for part in [
             "loss of a node: 2 of 16.\n",

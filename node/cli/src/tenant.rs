@@ -168,7 +168,7 @@ pub(super) async fn execute(client: &Client, task: &Task) -> Result<String, Tena
     })?;
     client::warn(&applied.warnings);
     let mut text = String::new();
-    for (result, object) in &applied.objects {
+    for (result, object) in applied.objects() {
         let kind = object["kind"].as_str().unwrap_or_default().to_lowercase();
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
         text += &format!("{kind}/{name} {result}\n");

@@ -9,12 +9,13 @@ use std::time::Duration;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use guideway_client::change_set::ChangeSet;
+use guideway_client::list::Page;
 use guideway_client::tokens::{PATH, generate, now};
 use guideway_client::{self as client, Access, Client, RequestError};
 use guideway_identity::TokenError;
 use guideway_resources::meta::{Timestamp, UnixMillis};
+use guideway_resources::resource::ApiToken;
 use guideway_system::text::{columns, stdout};
-use serde_json::Value;
 
 pub(crate) use self::binding::binds_only_its_token;
 use crate::format::{Output, OutputArg};
@@ -132,21 +133,18 @@ async fn list(client: &Client, output: Output) -> Result<String, TokensError> {
     }
     let now = Timestamp::from(UnixMillis(u64::try_from(now().as_millis()).unwrap_or(u64::MAX)));
     let mut rows = vec![["ID", "USER", "GROUPS", "EXPIRES"].map(str::to_owned)];
-    for token in list["items"].as_array().map(Vec::as_slice).unwrap_or_default() {
-        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let spec = &token["spec"];
-        let groups = spec["groups"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let groups: Vec<String> = groups.iter().map(text).collect();
-        let mut expires = text(&spec["expirationTimestamp"]);
-        // Both timestamps have the same format, so they compare as strings.
-        if expires <= now.to_string() {
-            expires += " (expired)";
-        }
+    let tokens: Page<ApiToken> = serde_json::from_value(list).map_err(RequestError::from)?;
+    for ApiToken { metadata, spec, .. } in tokens.items {
+        let note = if spec.expiration_timestamp <= now {
+            " (expired)"
+        } else {
+            ""
+        };
         rows.push([
-            text(&token["metadata"]["name"]),
-            text(&spec["user"]),
-            groups.join(","),
-            expires,
+            metadata.name,
+            spec.user,
+            spec.groups.join(","),
+            format!("{}{note}", spec.expiration_timestamp),
         ]);
     }
     Ok(columns::aligned(&rows, ""))

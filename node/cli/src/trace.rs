@@ -11,6 +11,8 @@ use guideway_client::{Access, Client, RequestError};
 use guideway_plan::session::Network;
 use guideway_system::signals::Stop;
 use guideway_system::text::duration;
+use guideway_wire::Reviewed;
+use guideway_wire::packet_trace::TraceStatus;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -149,11 +151,12 @@ impl Trace {
     }
 
     /// The status and the warnings. If this is cancelled, the next call returns the same events.
-    async fn poll(&mut self, stop: bool) -> Result<(Value, Vec<String>), RequestError> {
+    async fn poll(&mut self, stop: bool) -> Result<(TraceStatus, Vec<String>), RequestError> {
         self.request["spec"]["stop"] = stop.into();
-        let (mut response, warnings) = self.client.post_warned(PATH, &self.request).await?;
-        self.request["spec"]["continue"] = response["status"]["continue"].clone();
-        Ok((response["status"].take(), warnings))
+        let (response, warnings) = self.client.post_warned(PATH, &self.request).await?;
+        let Reviewed::<TraceStatus> { status } = serde_json::from_value(response)?;
+        self.request["spec"]["continue"] = status.continue_token.as_str().into();
+        Ok((status, warnings))
     }
 }
 

@@ -4,8 +4,8 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use guideway_client::RequestError;
+use guideway_resources::meta::{Condition, ConditionStatus};
 use guideway_system::text::{duration, terminal};
-use serde_json::Value;
 
 const INTERVAL: Duration = Duration::from_millis(200);
 
@@ -67,18 +67,12 @@ pub(super) fn report(line: &str) {
     drop(writeln!(std::io::stderr().lock(), "{}", terminal::field(line)));
 }
 
-/// The condition of this type in `status.conditions`; null if there is none.
-pub(super) fn condition<'a>(status: &'a Value, name: &str) -> &'a Value {
-    static ABSENT: Value = Value::Null;
-    let mut conditions = status["conditions"].as_array().into_iter().flatten();
-    conditions
-        .find(|condition| condition["type"] == name)
-        .unwrap_or(&ABSENT)
-}
-
-/// The message of a condition.
-pub(super) fn message(condition: &Value) -> &str {
-    condition["message"].as_str().unwrap_or("no status is reported yet")
+/// The status of the condition of this type, and its message. One that is missing is Unknown.
+pub(super) fn condition<'a>(conditions: &'a [Condition], name: &str) -> (ConditionStatus, &'a str) {
+    match conditions.iter().find(|condition| condition.condition_type == name) {
+        Some(condition) => (condition.status, &condition.message),
+        None => (ConditionStatus::Unknown, "no status is reported yet"),
+    }
 }
 
 /// Parses the value of a flag such as `--timeout`.

@@ -1,6 +1,7 @@
 //! Applies or deletes several objects atomically, as one ChangeSet.
 
 use guideway_system::text::percent::encoded;
+use guideway_wire::change_set::{ChangeSetSpec, ChangeSetStatus};
 use serde_json::{Value, json};
 
 use crate::addresses::GROUP;
@@ -19,25 +20,15 @@ pub struct ChangeSet<'a> {
 
 /// The result of a ChangeSet.
 pub struct Applied {
-    /// `created`, `configured` or `unchanged`, and the object with its status; in the order of the request.
-    pub objects: Vec<(String, Value)>,
+    pub status: ChangeSetStatus,
     pub warnings: Vec<String>,
-    /// The spec of the RolloutReview that verifies it; null for a dry run.
-    pub rollout: Value,
 }
 
 impl Applied {
-    /// Reads the status of a ChangeSet.
-    pub fn of(status: &Value, warnings: Vec<String>) -> Applied {
-        let objects = status["objects"].as_array().into_iter().flatten().map(|one| {
-            let result = one["result"].as_str().unwrap_or_default().to_lowercase();
-            (result, one["object"].clone())
-        });
-        Applied {
-            objects: objects.collect(),
-            rollout: status["rollout"].clone(),
-            warnings,
-        }
+    /// `created`, `configured`, `unchanged` or `deleted`, and the object with its status; in the order of the request.
+    pub fn objects(&self) -> impl Iterator<Item = (String, &Value)> {
+        let objects = self.status.objects.iter();
+        objects.map(|one| (guideway_wire::name_of(one.result).to_lowercase(), &one.object.0))
     }
 }
 
@@ -68,28 +59,25 @@ impl ChangeSet<'_> {
     }
 
     async fn send(&self, client: &Client, deletions: &[Value], query: &str) -> Result<Applied, RequestError> {
-        let set = json!({
-            "apiVersion": "guideway.dev/v1alpha1",
-            "kind": "ChangeSet",
-            "metadata": { "name": self.manager },
-            "spec": { "objects": self.objects, "deletions": deletions },
-        });
+        let spec = ChangeSetSpec {
+            objects: json!(self.objects),
+            deletions: json!(deletions),
+            ..ChangeSetSpec::default()
+        };
         let path = format!(
             "{GROUP}/namespaces/{}/changesets?fieldValidation=Strict&fieldManager={}&force={}{query}",
             encoded(self.namespace),
             self.manager,
             self.force,
         );
-        let (response, warnings) = client.post_warned(&path, &set).await.map_err(|error| match error {
-            RequestError::Refused { url, status, message } => RequestError::Refused {
-                url,
-                status,
-                message: self.with_kinds(&message),
-            },
-            other => other,
+        let (status, warnings) = client.submit(&path, self.manager, spec).await.map_err(|mut error| {
+            if let RequestError::Refused { message, .. } = &mut error {
+                *message = self.with_kinds(message);
+            }
+            error
         })?;
-        let warnings = warnings.iter().map(|warning| self.with_kinds(warning));
-        Ok(Applied::of(&response["status"], warnings.collect()))
+        let warnings = warnings.iter().map(|warning| self.with_kinds(warning)).collect();
+        Ok(Applied { status, warnings })
     }
 
     /// Replaces each `spec.objects[N]` with the kind of that object, because the user never sees the ChangeSet.

@@ -1,10 +1,11 @@
 //! Aggregated discovery: the resources that the server serves, and their paths.
 
 use guideway_system::text::percent::encoded;
-use serde_json::Value;
+use serde::Deserialize;
 
-use crate::nodes::items;
+use crate::list::Page;
 use crate::{Client, RequestError};
+use guideway_wire::Metadata;
 
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
@@ -70,9 +71,9 @@ pub async fn resources(client: &Client) -> Result<Vec<Resource>, RequestError> {
     let client = client.accepting(AGGREGATED);
     let mut resources: Vec<Resource> = Vec::new();
     for path in ["/api", "/apis"] {
-        let groups = client.get(path).await?;
+        let groups: Page<Group> = client.read(path).await?;
         // The preferred version of a group comes first.
-        for resource in items(&groups).flat_map(of_group) {
+        for resource in groups.items.into_iter().flat_map(of_group) {
             let is_known = |known: &Resource| known.group == resource.group && known.plural == resource.plural;
             if !resource.verbs.is_empty() && !resources.iter().any(is_known) {
                 resources.push(resource);
@@ -82,22 +83,50 @@ pub async fn resources(client: &Client) -> Result<Vec<Resource>, RequestError> {
     Ok(resources)
 }
 
-fn of_group(group: &Value) -> Vec<Resource> {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let texts = |value: &Value| -> Vec<String> { value.as_array().into_iter().flatten().map(text).collect() };
+#[derive(Deserialize)]
+struct Group {
+    #[serde(default)]
+    metadata: Metadata,
+    versions: Vec<Version>,
+}
+
+#[derive(Deserialize)]
+struct Version {
+    version: String,
+    resources: Vec<Served>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Served {
+    resource: String,
+    singular_resource: String,
+    response_kind: ResponseKind,
+    scope: String,
+    short_names: Vec<String>,
+    categories: Vec<String>,
+    verbs: Vec<String>,
+}
+
+#[derive(Default, Deserialize)]
+struct ResponseKind {
+    kind: String,
+}
+
+fn of_group(group: Group) -> Vec<Resource> {
     let mut resources = Vec::new();
-    for version in group["versions"].as_array().into_iter().flatten() {
-        for resource in version["resources"].as_array().into_iter().flatten() {
+    for version in group.versions {
+        for served in version.resources {
             resources.push(Resource {
-                group: text(&group["metadata"]["name"]),
-                version: text(&version["version"]),
-                kind: text(&resource["responseKind"]["kind"]),
-                plural: text(&resource["resource"]),
-                singular: text(&resource["singularResource"]),
-                short_names: texts(&resource["shortNames"]),
-                categories: texts(&resource["categories"]),
-                verbs: texts(&resource["verbs"]),
-                namespaced: resource["scope"] == "Namespaced",
+                group: group.metadata.name.clone(),
+                version: version.version.clone(),
+                kind: served.response_kind.kind,
+                plural: served.resource,
+                singular: served.singular_resource,
+                short_names: served.short_names,
+                categories: served.categories,
+                verbs: served.verbs,
+                namespaced: served.scope == "Namespaced",
             });
         }
     }

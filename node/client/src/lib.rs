@@ -10,11 +10,14 @@ use std::sync::Once;
 use std::time::Duration;
 
 use bytes::Bytes;
+use guideway_wire::{Reviewed, STALENESS_HEADER, StatusCause, StatusDetails};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, WARNING};
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue, WARNING};
 use hyper::{Method, Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
-use serde_json::Value;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 mod access;
 pub mod addresses;
@@ -34,9 +37,6 @@ const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// Maximum size of a downloaded backup.
 const MAX_BACKUP_BYTES: usize = 2 << 30;
-
-/// Begins the warning of a node without a leader.
-const NO_LEADER: [&str; 2] = ["no quorum: ", "no leader: "];
 
 /// A client for one API server. Requests are infrequent, so each uses its own connection.
 #[derive(Clone, Debug)]
@@ -90,7 +90,12 @@ pub enum RequestError {
         status: StatusCode,
         /// `message` of the `Status` object, or the body's beginning.
         message: String,
+        /// Its causes.
+        details: Box<StatusDetails>,
     },
+    /// The response does not have the fields of its kind.
+    #[error("the server's response is not understood: {0}; use a command line of the server's version")]
+    Unexpected(#[from] serde_json::Error),
     /// The response is not JSON.
     #[error("the response from {url} is not JSON; check that this is a Guideway API")]
     NotJson {
@@ -105,6 +110,19 @@ impl RequestError {
         matches!(self, RequestError::Refused { status, .. } if *status == StatusCode::CONFLICT)
     }
 
+    /// The causes that the server names.
+    pub fn causes(&self) -> &[StatusCause] {
+        match self {
+            RequestError::Refused { details, .. } => &details.causes,
+            _ => &[],
+        }
+    }
+
+    /// Whether another field manager owns a field of a server-side apply.
+    pub fn is_field_conflict(&self) -> bool {
+        self.causes().iter().any(|cause| cause.reason == "FieldManagerConflict")
+    }
+
     /// Whether the server responded with this status.
     pub fn has_status(&self, wanted: StatusCode) -> bool {
         matches!(self, RequestError::Refused { status, .. } if *status == wanted)
@@ -117,7 +135,7 @@ impl RequestError {
             RequestError::Refused { status, .. } => {
                 status.is_server_error() || *status == StatusCode::TOO_MANY_REQUESTS
             }
-            RequestError::Url { .. } | RequestError::NotJson { .. } => false,
+            RequestError::Url { .. } | RequestError::NotJson { .. } | RequestError::Unexpected(_) => false,
         }
     }
 
@@ -153,6 +171,24 @@ impl Client {
     /// The JSON at `path`.
     pub async fn get(&self, path: &str) -> Result<Value, RequestError> {
         self.send(Method::GET, path, Bytes::new()).await
+    }
+
+    /// The object at `path`.
+    pub async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<T, RequestError> {
+        Ok(serde_json::from_value(self.get(path).await?)?)
+    }
+
+    /// Creates a review or a change set with this `spec`, and returns its status and the server's warnings.
+    pub async fn submit<S: DeserializeOwned>(
+        &self,
+        path: &str,
+        name: &str,
+        spec: impl Serialize,
+    ) -> Result<(S, Vec<String>), RequestError> {
+        let (response, warnings) = self
+            .post_warned(path, &json!({"metadata": {"name": name}, "spec": spec}))
+            .await?;
+        Ok((serde_json::from_value::<Reviewed<S>>(response)?.status, warnings))
     }
 
     /// The JSON at `path`, or `None` if the server responds with 404.
@@ -228,7 +264,6 @@ impl Client {
         let Response { status, warnings, body } = self.exchange(method, &url, body).await?;
         let json: Option<Value> = serde_json::from_slice(&body).ok();
         if status.is_success() {
-            let warnings = without_staleness(warnings);
             return json.map(|json| (json, warnings)).ok_or(RequestError::NotJson { url });
         }
         Err(refused(url, status, &body))
@@ -303,32 +338,42 @@ impl Client {
     }
 }
 
-/// Every response of a node without a leader warns of it. Prints the first such warning of this process, and returns the other warnings.
-fn without_staleness(warnings: Vec<String>) -> Vec<String> {
+/// Every response of a node without a leader warns of it. Prints the first such warning of this process, and removes it from `warnings`.
+fn take_staleness(warnings: &mut Vec<String>, staleness: &str) {
     static WARNED: Once = Once::new();
-    let (stale, others): (Vec<_>, _) = warnings
-        .into_iter()
-        .partition(|text| NO_LEADER.iter().any(|start| text.starts_with(start)));
-    if !stale.is_empty() {
-        WARNED.call_once(|| warn(&stale));
-    }
-    others
+    warnings.retain(|warning| warning != staleness);
+    WARNED.call_once(|| warn(&[staleness.to_owned()]));
 }
 
 /// Builds the error for a non-success response.
 fn refused(url: String, status: StatusCode, body: &[u8]) -> RequestError {
-    let json: Option<Value> = serde_json::from_slice(body).ok();
-    let message = json.as_ref().and_then(|json| json["message"].as_str()).map_or_else(
-        || String::from_utf8_lossy(body).chars().take(200).collect(),
-        str::to_owned,
-    );
-    RequestError::Refused { url, status, message }
+    #[derive(Deserialize)]
+    struct Status {
+        message: String,
+        #[serde(default)]
+        details: Box<StatusDetails>,
+    }
+    let Status { message, details } = serde_json::from_slice(body).unwrap_or_else(|_| Status {
+        message: String::from_utf8_lossy(body).chars().take(200).collect(),
+        details: Box::default(),
+    });
+    RequestError::Refused {
+        url,
+        status,
+        message,
+        details,
+    }
 }
 
 async fn read(response: hyper::Response<hyper::body::Incoming>, max_bytes: usize) -> Result<Response, String> {
     let status = response.status();
     let warnings = response.headers().get_all(WARNING).iter();
-    let warnings = warnings.filter_map(|value| warning(value.to_str().ok()?)).collect();
+    let mut warnings = warnings.filter_map(|value| warning(value.to_str().ok()?)).collect();
+    if let Some(Ok(staleness)) = response.headers().get(STALENESS_HEADER).map(HeaderValue::to_str)
+        && status.is_success()
+    {
+        take_staleness(&mut warnings, staleness);
+    }
     let body = Limited::new(response.into_body(), max_bytes).collect().await;
     let body = body.map_err(|error| root_cause(error.as_ref()))?.to_bytes();
     Ok(Response { status, warnings, body })

@@ -1,6 +1,8 @@
 //! Reads a collection page by page.
 
 use guideway_system::text::percent::encoded;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::{Client, RequestError};
@@ -60,16 +62,21 @@ pub async fn list(
         None => String::new(),
     };
     let query = parameter("labelSelector", selectors.labels) + &parameter("fieldSelector", selectors.fields);
+    let joint = if path.contains('?') { '&' } else { '?' };
     let (mut listing, mut next) = (Listing::default(), String::new());
     loop {
         let wanted = PAGE.min(limit - listing.items.len());
-        let url = format!("{path}?limit={wanted}{query}{next}");
+        let url = format!("{path}{joint}limit={wanted}{query}{next}");
         let (mut page, warnings) = client.get_warned(&url).await?;
         listing.add(&mut page, warnings);
         let token = page["metadata"]["continue"].as_str().filter(|token| !token.is_empty());
         if listing.items.len() + usize::from(token.is_some()) > limit {
             listing.items.truncate(limit);
-            let resource = path.rsplit('/').next().unwrap_or(path);
+            let resource = path
+                .split('?')
+                .next()
+                .and_then(|path| path.rsplit('/').next())
+                .unwrap_or(path);
             listing
                 .warnings
                 .push(format!("only the first {limit} {resource} were read"));
@@ -86,4 +93,37 @@ pub async fn list(
 pub async fn matching(client: &Client, path: &str, fields: Option<&str>) -> Result<Vec<Value>, RequestError> {
     let selectors = Selectors { labels: None, fields };
     Ok(list(client, path, selectors, DEFAULT_LIMIT).await?.items)
+}
+
+/// [`matching`], as objects of one type.
+pub async fn read_all<T: DeserializeOwned>(
+    client: &Client,
+    path: &str,
+    fields: Option<&str>,
+) -> Result<Vec<T>, RequestError> {
+    let items = matching(client, path, fields).await?;
+    Ok(serde_json::from_value(Value::Array(items))?)
+}
+
+/// One page of a list.
+#[derive(Debug, Deserialize)]
+pub struct Page<T> {
+    pub items: Vec<T>,
+    #[serde(default)]
+    pub metadata: PageMetadata,
+}
+
+#[derive(Debug, Default, Deserialize)]
+pub struct PageMetadata {
+    /// The token of the next page; empty on the last.
+    #[serde(default, rename = "continue")]
+    pub next: String,
+}
+
+/// The objects at `path` as the queried node knows them, which needs no quorum.
+pub async fn local<T: DeserializeOwned>(client: &Client, path: &str) -> Result<Vec<T>, RequestError> {
+    Ok(client
+        .read::<Page<T>>(&format!("{path}?resourceVersion=0"))
+        .await?
+        .items)
 }

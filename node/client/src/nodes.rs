@@ -1,137 +1,114 @@
 //! Reads the list of nodes.
 
-use std::collections::BTreeMap;
+use guideway_resources::resource::DrainPhase;
+use guideway_wire::Computed;
+use guideway_wire::node::{NodeBody, NodeDriver, NodeHostProblem, NodeStaleness, RaftRole};
+use serde::Serialize;
 
-use guideway_plan::node::DriverInfo;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
-
-use crate::{Client, RequestError};
+use crate::{Client, RequestError, list};
 
 pub const NODES: &str = "/apis/guideway.dev/v1alpha1/nodes";
 
-/// One member.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+/// One member, as `guideway status` prints it.
+#[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeRow {
     pub name: String,
-    pub id: Option<u64>,
-    /// `leader`, `follower` or `learner`.
-    pub role: String,
+    pub id: u64,
+    pub role: RaftRole,
     /// Whether it only votes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub witness: bool,
-    pub live: Option<bool>,
+    pub live: bool,
     /// Where listeners without an address of their own are bound, or `all`.
     pub address: String,
     /// The host of its peer address.
-    pub(crate) peer_host: Option<String>,
-    pub version: Option<String>,
+    pub peer_host: String,
+    pub version: String,
     /// Highest cluster level that its binary supports.
-    pub supported_level: Option<u64>,
+    pub supported_level: u32,
     /// The level in force.
-    pub cluster_level: Option<u64>,
-    /// `None` if the node did not respond.
+    pub cluster_level: u32,
+    /// `None` if the node did not respond, like the next.
     pub applied_index: Option<u64>,
-    /// `None` if the node did not respond.
     pub sessions: Option<u64>,
     /// TLS-terminated sessions in processes from before an in-place upgrade.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub old_process_sessions: Option<u64>,
     /// The node's I/O driver and why it was chosen; `None` if the node did not respond.
-    pub driver: Option<DriverInfo>,
-    /// Each with a `reason` and a `message`.
+    pub driver: Option<NodeDriver>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub host_problems: Vec<Value>,
+    pub host_problems: Vec<NodeHostProblem>,
     /// Phase of its Drain; `None` if there is none.
-    pub drain: Option<String>,
+    pub drain: Option<DrainPhase>,
     /// Only of the queried node, while it has no leader.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub staleness: Option<Staleness>,
+    pub staleness: Option<NodeStaleness>,
 }
 
-/// The view of a node without a leader.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Staleness {
-    /// When its data was last known to be current.
-    pub since: String,
-    pub reachable_voters: u64,
-    pub voters: u64,
-    /// By floating address, according to heartbeats.
-    pub address_holders: BTreeMap<String, Vec<String>>,
+impl From<Computed<NodeBody>> for NodeRow {
+    fn from(node: Computed<NodeBody>) -> NodeRow {
+        let status = node.body.status;
+        let peer_host = status.peer_address.rsplit_once(':').map_or("", |(host, _)| host);
+        NodeRow {
+            name: node.metadata.name,
+            id: status.id,
+            role: status.role,
+            witness: status.witness,
+            live: status.live,
+            address: (status.data_address).map_or_else(|| "all".to_owned(), |address| address.to_string()),
+            peer_host: peer_host.trim_matches(['[', ']']).to_owned(),
+            version: status.version,
+            supported_level: status.supported_level,
+            cluster_level: status.cluster_level,
+            applied_index: status.applied_index,
+            sessions: status.sessions,
+            old_process_sessions: status.old_process_sessions,
+            driver: status.driver,
+            host_problems: status.host_problems,
+            drain: status.drain.map(|drain| drain.phase),
+            staleness: status.staleness,
+        }
+    }
 }
 
 impl NodeRow {
-    pub fn of(object: &Value) -> NodeRow {
-        let status = &object["status"];
-        let text = |field: &str| status[field].as_str().map(str::to_owned);
-        NodeRow {
-            name: object["metadata"]["name"].as_str().unwrap_or_default().to_owned(),
-            id: status["id"].as_u64(),
-            role: text("role").unwrap_or_default(),
-            witness: status["witness"] == true,
-            live: status["live"].as_bool(),
-            address: text("dataAddress").unwrap_or_else(|| "all".to_owned()),
-            peer_host: text("peerAddress")
-                .and_then(|peer| Some(peer.rsplit_once(':')?.0.trim_matches(['[', ']']).to_owned())),
-            version: text("version"),
-            supported_level: status["supportedLevel"].as_u64(),
-            cluster_level: status["clusterLevel"].as_u64(),
-            applied_index: status["appliedIndex"].as_u64(),
-            sessions: status["sessions"].as_u64(),
-            old_process_sessions: status["oldProcessSessions"].as_u64(),
-            driver: serde_json::from_value(status["driver"].clone()).ok(),
-            host_problems: status["hostProblems"].as_array().cloned().unwrap_or_default(),
-            drain: status["drain"]["phase"].as_str().map(str::to_owned),
-            staleness: serde_json::from_value(status["staleness"].clone()).ok(),
-        }
-    }
-
     pub fn leads(&self) -> bool {
-        self.role == "leader"
+        self.role == RaftRole::Leader
     }
 
     pub fn votes(&self) -> bool {
-        self.leads() || self.role == "follower"
+        self.role != RaftRole::Learner
     }
 
     pub fn cells(&self) -> [String; 10] {
-        let number = |value: Option<u64>| value.map_or_else(|| "-".to_owned(), |number| number.to_string());
-        let text = |value: &Option<String>| value.clone().unwrap_or_else(|| "-".to_owned());
-        let live = match self.live {
-            Some(true) => "yes",
-            Some(false) => "NO",
-            None => "-",
+        let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+        let role = match self.role {
+            RaftRole::Follower if self.witness => "witness".to_owned(),
+            role => guideway_wire::name_of(role),
+        };
+        let address = if self.address == "all" {
+            &self.peer_host
+        } else {
+            &self.address
         };
         [
             self.name.clone(),
-            number(self.id),
-            match self.witness && self.role == "follower" {
-                true => "witness".to_owned(),
-                false => self.role.clone(),
-            },
-            live.to_owned(),
-            if self.address == "all" {
-                text(&self.peer_host)
-            } else {
-                self.address.clone()
-            },
-            text(&self.version),
-            number(self.applied_index),
-            number(self.sessions),
-            text(&self.driver.as_ref().map(|driver| driver.name.clone())),
-            text(&self.drain),
+            self.id.to_string(),
+            role,
+            if self.live { "yes" } else { "NO" }.to_owned(),
+            address.clone(),
+            self.version.clone(),
+            or_dash(self.applied_index.map(|index| index.to_string())),
+            or_dash(self.sessions.map(|sessions| sessions.to_string())),
+            or_dash(self.driver.as_ref().map(|driver| driver.name.clone())),
+            or_dash(self.drain.map(guideway_wire::name_of)),
         ]
     }
 }
 
 /// Lists the members from the server's local state.
 pub async fn nodes(client: &Client) -> Result<Vec<NodeRow>, RequestError> {
-    let list = client.get(&format!("{NODES}?resourceVersion=0")).await?;
-    Ok(items(&list).map(NodeRow::of).collect())
-}
-
-pub fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list["items"].as_array().into_iter().flatten()
+    let all = list::local::<Computed<NodeBody>>(client, NODES).await?;
+    Ok(all.into_iter().map(NodeRow::from).collect())
 }

@@ -263,13 +263,17 @@ pub enum LoadError {
     Faults(#[from] FieldErrors),
 }
 
+const MAX_FILE_MIB: u64 = 1;
+
 impl Config {
     /// Reads and validates a file.
     pub fn load(path: &Path) -> Result<(Config, Effective), LoadError> {
-        let text = std::fs::read_to_string(path).map_err(|source| LoadError::Read {
-            path: path.to_owned(),
-            source,
-        })?;
+        let text = std::fs::File::open(path)
+            .and_then(|file| guideway_system::input::read_text(file, MAX_FILE_MIB))
+            .map_err(|source| LoadError::Read {
+                path: path.to_owned(),
+                source,
+            })?;
         Ok(Config::parse(path, &text)?)
     }
 

@@ -27,11 +27,11 @@ pub(super) fn ready(
         let role = nodes
             .iter()
             .find(|row| row.name == node.name)
-            .map_or("", |row| row.role.as_str());
+            .map(|row| guideway_wire::name_of(row.role));
         rows.push([
             node.name.clone(),
             pid.to_string(),
-            role.to_owned(),
+            role.unwrap_or_default(),
             node.address.to_string(),
             node.api(),
             node.metrics(),

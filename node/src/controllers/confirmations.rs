@@ -23,6 +23,7 @@ pub(crate) async fn run(consensus: Consensus, audit: AuditLog) {
             && deadline <= consensus.time()
             && consensus.status().role == Role::Leader
         {
+            let objects = objects_of(&applied.borrow(), revision);
             match consensus.propose(Command::RollBack { revision }).await {
                 Ok(_) => {
                     tracing::warn!(revision, "change was not confirmed in time; rolling it back");
@@ -32,11 +33,20 @@ pub(crate) async fn run(consensus: Consensus, audit: AuditLog) {
                         .find(|pending| pending.revision.number == revision)
                         .and_then(|pending| pending.failure.clone());
                     drop(pending);
-                    audit.log_rollback(revision, index, failure).await;
+                    audit.log_rollback(revision, &objects, index, failure).await;
                 }
                 Err(error) => tracing::debug!(revision, %error, "failed to roll back an unconfirmed change; retrying"),
             }
         }
         tokio::time::sleep(INTERVAL).await;
     }
+}
+
+/// The objects that an unconfirmed revision has changed.
+fn objects_of(applied: &Applied, revision: u64) -> String {
+    let pending = applied.state.history().unconfirmed().pending();
+    let changes = pending
+        .filter(|pending| pending.revision.number == revision)
+        .flat_map(|pending| &pending.revision.changes);
+    guideway_status::condition::enumerate(&Vec::from_iter(changes.map(|change| &change.key)), ", ")
 }

@@ -80,11 +80,13 @@ impl Floating {
         let consensus: Consensus = sources.consensus.clone();
         let node = consensus.node_id();
         let mut keyrings = consensus.credentials().watch_keyring();
+        let forwarding = Arc::clone(sources.data_path.forwarding());
         let config = guideway_vip::Config {
             identity: (node, incarnation),
             key: key_rotation::heartbeat_key(&keyrings.borrow_and_update()),
             port: failover.port,
             interval: failover.heartbeat_interval,
+            may_lease: Arc::new(move || !forwarding.forwarder.is_stalled()),
         };
         let is_upgrade = inherited.is_some();
         let (publisher, view) = watch::channel(inherited.as_ref().map(Handover::view).unwrap_or_default());

@@ -129,9 +129,20 @@ impl LeaderTask {
             let Some(endpoints) = endpoints.filter(|_| leads()) else {
                 continue;
             };
-            let request = RpcRequest::Count { endpoints };
+            let shared = reports::shared_endpoints(&requested);
+            let request = RpcRequest::Count {
+                endpoints,
+                within: shared.clone(),
+            };
             let results = self.rpc.call_all(&request, |response| match response {
-                RpcResponse::Count { all, at, idle_at, idle } => Some(Counted {
+                RpcResponse::Count {
+                    all,
+                    at,
+                    idle_at,
+                    idle,
+                    within,
+                } => Some(Counted {
+                    within: shared.iter().cloned().zip(within).collect(),
                     idle: idle.unwrap_or(0),
                     idle_at: idle_at.into_iter().collect(),
                     all,

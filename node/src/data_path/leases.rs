@@ -7,6 +7,7 @@ use guideway_admin::control::{DelegatedLease, LeaseRequest};
 use guideway_dataplane::LeaseTable;
 use guideway_duties::eligibility::Condition;
 use guideway_duties::leases::Leases;
+use guideway_plan::Explanation;
 use guideway_plan::NodeId;
 use guideway_plan::lease::{WriterLease, WriterLeases};
 use guideway_resources::ObjectKey;
@@ -76,15 +77,16 @@ impl LeasePublisher {
     }
 
     /// The reason and message of a host problem, while renewals fail.
-    pub(crate) fn problem(&self) -> Option<(String, String)> {
+    pub(crate) fn problem(&self) -> Option<(&'static str, Explanation)> {
         (self.leases().condition(Instant::now()) == Condition::Failed).then(|| {
             let error = self.read_error.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            let cause = error.unwrap_or_else(|| "its reads from a quorum are too slow, or the leader does not reach it".to_owned());
-            let message = format!(
-                "it cannot renew its leases, and so passes nothing to single writers: {cause}; check its disk, and its connections \
-                 to and from the other members' peer.listen ports"
+            let cause = error
+                .unwrap_or_else(|| "its reads from a quorum are too slow, or the leader does not reach it".to_owned());
+            let explanation = Explanation::new(
+                format!("it cannot renew its leases, and so passes nothing to single writers: {cause}"),
+                "check its disk, and its connections to and from the other members' peer.listen ports",
             );
-            ("LeaseRenewalFailing".to_owned(), message)
+            ("LeaseRenewalFailing", explanation)
         })
     }
 

@@ -14,6 +14,7 @@ use guideway_api::ports::{
     Staleness, TraceResponse, UserEvents,
 };
 use guideway_consensus::{Consensus, LeaderContact, ProposeError, Quorum, ReadError};
+use guideway_plan::Explanation;
 use guideway_plan::NodeId;
 use guideway_plan::health::CheckTarget;
 use guideway_plan::member::NodeView;
@@ -189,14 +190,14 @@ impl Cluster for ConsensusCluster {
         self.readiness.checks()
     }
 
-    fn problem_of_silent_node(&self, node: NodeId) -> Option<(String, String)> {
+    fn problem_of_silent_node(&self, node: NodeId) -> Option<(&'static str, Explanation)> {
         // The heartbeats of a node that died stop before the leader marks it down.
         let is_lost = self.data_path.state().node(node).is_some_and(|record| !record.live);
         let fault = match is_lost && self.heartbeats.heard().contains(&node) {
             true => self.consensus.fault_of_running_peer(node)?,
             false => self.consensus.fault_of_peer(node)?,
         };
-        Some((fault.reason.to_owned(), fault.message))
+        Some((fault.reason, fault.explanation))
     }
 
     fn time(&self) -> UnixMillis {

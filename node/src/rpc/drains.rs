@@ -9,7 +9,7 @@ use guideway_dataplane::DataPlane;
 use guideway_plan::node::Protocol;
 use guideway_plan::session::SessionRow;
 
-use super::RpcResponse;
+use super::{NamespaceCount, RpcResponse};
 use crate::data_path::DataPath;
 
 /// An answered session counts as idle after this long.
@@ -17,7 +17,12 @@ const IDLE: Duration = Duration::from_secs(1);
 
 /// `None` if a worker or an old process timed out. `all` leaves out the UDP flows on addresses that this node no longer has: they only keep their pins
 /// until they expire.
-pub(super) fn count(data_path: &DataPath, data_plane: &DataPlane, endpoints: &[SocketAddr]) -> Option<RpcResponse> {
+pub(super) fn count(
+    data_path: &DataPath,
+    data_plane: &DataPlane,
+    endpoints: &[SocketAddr],
+    within: &[(String, SocketAddr)],
+) -> Option<RpcResponse> {
     let (state, forwarder) = (data_path.state(), &data_path.forwarding().forwarder);
     let mut answer = data_plane.count_at(endpoints);
     let is_draining = state.draining_nodes().any(|(node, _)| node == data_path.node());
@@ -31,8 +36,20 @@ pub(super) fn count(data_path: &DataPath, data_plane: &DataPlane, endpoints: &[S
     }
     let in_old_processes = old_rows.len() as u64;
     let (mut idle_at, mut idle) = (BTreeMap::new(), 0);
+    let mut counts = vec![NamespaceCount::default(); within.len()];
+    let positions = within.iter().enumerate();
+    let positions = BTreeMap::from_iter(
+        positions.map(|(position, (namespace, endpoint))| ((*endpoint, namespace.as_str()), position)),
+    );
     if is_draining || answer.found.values().any(|sessions| *sessions > 0) {
         let mut count_idle = |row: SessionRow| {
+            if let Some(position) = row
+                .endpoint
+                .and_then(|endpoint| positions.get(&(endpoint, row.route_namespace())).copied())
+            {
+                counts[position].sessions += 1;
+                counts[position].idle += u64::from(row.is_answered && row.idle >= IDLE);
+            }
             if let Some(endpoint) = row.endpoint.filter(|_| row.is_answered && row.idle >= IDLE) {
                 idle += u64::from(is_draining && row.ends_with_node());
                 if answer.found.contains_key(&endpoint) {
@@ -46,6 +63,9 @@ pub(super) fn count(data_path: &DataPath, data_plane: &DataPlane, endpoints: &[S
     // Between the loss of a node and the takeover of its flows nobody lists them, but they must keep a Drain waiting.
     let in_use = LazyCell::new(|| forwarder.endpoints_in_use());
     let orphaned = LazyCell::new(|| data_path.endpoints_of_orphaned_flows());
+    for (count, (_, endpoint)) in counts.iter_mut().zip(within) {
+        count.sessions = count.sessions.max(orphaned.contains(endpoint).into());
+    }
     let at = answer.found.into_iter().map(|(endpoint, sessions)| match sessions {
         0 => (
             endpoint,
@@ -61,6 +81,7 @@ pub(super) fn count(data_path: &DataPath, data_plane: &DataPlane, endpoints: &[S
         all: data_plane.stats().sessions.saturating_sub(flows as u64) + forwarder.session_count() + in_old_processes,
         at: at.collect(),
         idle_at: idle_at.into_iter().collect(),
+        within: counts,
         idle: (idle > 0).then_some(idle),
     })
 }

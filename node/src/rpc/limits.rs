@@ -59,7 +59,13 @@ mod tests {
         let held = [rollout, RpcRequest::Deeds]
             .map(|request| Vec::from_iter(std::iter::from_fn(|| limits.acquire(&request).now_or_never().flatten())));
         assert_eq!(held.each_ref().map(Vec::len), [MAX_ROLLOUTS, MAX_QUERIES]);
-        for request in [RpcRequest::AddressFaults, RpcRequest::Count { endpoints: Vec::new() }] {
+        for request in [
+            RpcRequest::AddressFaults,
+            RpcRequest::Count {
+                endpoints: Vec::new(),
+                within: Vec::new(),
+            },
+        ] {
             assert!(limits.acquire(&request).now_or_never().is_some());
         }
     }

@@ -179,7 +179,7 @@ impl RpcServer {
             RpcRequest::Session { .. } => Some(RpcResponse::Session(None)),
             RpcRequest::Close { incarnation, ids } if incarnation == self.incarnation => close(data_plane, &ids),
             RpcRequest::Close { .. } => Some(RpcResponse::Closed(0)),
-            RpcRequest::Count { endpoints } => super::drains::count(data_path, data_plane, &endpoints),
+            RpcRequest::Count { endpoints, within } => super::drains::count(data_path, data_plane, &endpoints, &within),
             RpcRequest::AcmeChallenges(all) => Some(RpcResponse::AcmeChallenges(data_path.challenge_state(&all))),
             RpcRequest::RebalanceCount(route) => {
                 rebalance::count(data_path, data_plane, &route).map(RpcResponse::RebalanceCount)

@@ -101,7 +101,14 @@ impl Collector {
             page.writers(&state);
             let now = consensus.agreed_time();
             page.acme_certificates(&state, now.into());
-            page.problems(&problems::list(&state, now));
+            let mut problems = problems::list(&state, now);
+            // Each node reports the faults of its own host.
+            if let Some(node) = state.node(consensus.node_id()) {
+                let own = consensus.local_stats();
+                let entry = |(reason, explanation)| Entry::of_node(&node.facts.name, reason, explanation, None);
+                problems.extend(own.explained_problems().map(entry));
+            }
+            page.problems(&problems);
             if let Some(plan) = current_plan.get() {
                 page.routes(&state, &plan, &serving::problems(&state, now));
                 page.certificates(&state, &plan);

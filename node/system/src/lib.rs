@@ -10,6 +10,7 @@ pub mod channel;
 pub mod clock;
 pub mod egress;
 pub mod file_owner;
+pub mod input;
 pub mod parent_watch;
 pub mod private_file;
 pub mod process_tree;

@@ -15,8 +15,14 @@ pub(super) async fn obsolete(
     scope: Scope<'_>,
 ) -> Result<Vec<Value>, RequestError> {
     let wanted: BTreeSet<(Kind, [&str; 2])> = objects.iter().filter_map(|object| key(object, scope)).collect();
+    // The API deletes the objects that a service in the files no longer has.
+    let services = objects.iter().filter(|object| object["kind"] == "ExposedService");
+    let services = BTreeSet::from_iter(services.filter_map(|service| names(service, scope)));
     let is_obsolete = |entry: &Entry| {
-        entry.class == Class::Configuration && !entry.is_permanent() && !wanted.contains(&(entry.kind, entry.name()))
+        entry.service().is_none_or(|service| !services.contains(&service))
+            && entry.class == Class::Configuration
+            && !entry.is_permanent()
+            && !wanted.contains(&(entry.kind, entry.name()))
     };
     let (mut obsolete, kept): (Vec<Entry>, Vec<Entry>) = configuration::read(client, scope)
         .await?
@@ -26,8 +32,11 @@ pub(super) async fn obsolete(
     // Deleting a Namespace deletes its contents.
     let kept = Vec::from_iter(kept.iter().filter(|entry| entry.class != Class::Derived));
     let is_unreadable = kept.iter().any(|entry| entry.class == Class::Unreadable);
-    let in_use =
-        BTreeSet::from_iter((kept.iter().map(|entry| entry.name()[0])).chain(wanted.iter().map(|(_, name)| name[0])));
+    let in_use = BTreeSet::from_iter(
+        (kept.iter().map(|entry| entry.name()[0]))
+            .chain(wanted.iter().map(|(_, name)| name[0]))
+            .chain(services.iter().map(|name| name[0])),
+    );
     let stays =
         |entry: &mut Entry| entry.kind == Kind::Namespace && (is_unreadable || in_use.contains(entry.name()[1]));
     let warning = |entry: Entry| {
@@ -46,13 +55,15 @@ fn key<'a>(object: &'a Value, scope: Scope<'a>) -> Option<(Kind, [&'a str; 2])> 
         .split_once('/')
         .map_or("", |(group, _)| group);
     let kind = Kind::by_name(group, object["kind"].as_str()?)?;
+    let [namespace, name] = names(object, scope)?;
+    Some((kind, [if kind.info().namespaced { namespace } else { "" }, name]))
+}
+
+/// The namespace and the name of a manifest.
+fn names<'a>(object: &'a Value, scope: Scope<'a>) -> Option<[&'a str; 2]> {
     let namespace = object["metadata"]["namespace"].as_str().filter(|name| !name.is_empty());
-    let namespace = namespace.or(scope.namespace).unwrap_or("default");
-    Some((
-        kind,
-        [
-            if kind.info().namespaced { namespace } else { "" },
-            object["metadata"]["name"].as_str()?,
-        ],
-    ))
+    Some([
+        namespace.or(scope.namespace).unwrap_or("default"),
+        object["metadata"]["name"].as_str()?,
+    ])
 }

@@ -5,8 +5,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use serde::Deserialize;
-use serde_json::Value;
+use guideway_wire::pool::PoolSpec;
 
 const SCRIPT_FILE: &str = "/usr/local/sbin/guideway-return-paths";
 const UNIT: &str = "guideway-return-paths.service";
@@ -46,16 +45,6 @@ return_unreachable() {
 }
 "#;
 
-/// An item of a Pool's `spec.returnPaths`.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct PoolPath {
-    address: IpAddr,
-    port: u16,
-    end_port: u16,
-    gateways: Vec<IpAddr>,
-}
-
 #[derive(Debug, Default)]
 struct Rule {
     /// A UDP socket may have no source address yet when the kernel routes its datagram.
@@ -68,13 +57,13 @@ struct Rule {
 pub(super) struct ReturnPaths(BTreeMap<(IpAddr, u16, u16), Rule>);
 
 impl ReturnPaths {
-    pub(super) fn of(pools: &[Value]) -> ReturnPaths {
+    pub(super) fn of(pools: &[PoolSpec]) -> ReturnPaths {
         let mut rules: BTreeMap<_, Rule> = BTreeMap::new();
-        for spec in pools.iter().map(|pool| &pool["spec"]) {
-            for path in Vec::<PoolPath>::deserialize(&spec["returnPaths"]).unwrap_or_default() {
+        for spec in pools {
+            for path in &spec.return_paths {
                 let rule = rules.entry((path.address, path.port, path.end_port)).or_default();
-                rule.has_udp |= spec["routeKind"] == "UDPRoute";
-                for gateway in path.gateways {
+                rule.has_udp |= spec.route_kind == "UDPRoute";
+                for &gateway in &path.gateways {
                     if !rule.gateways.contains(&gateway) {
                         rule.gateways.push(gateway);
                     }
@@ -143,15 +132,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::endpoint_config::tests::pool_with;
 
     #[test]
     fn routes_with_one_endpoint_share_its_rule() {
         let pool = |kind: &str, port: u16, gateway: &str| {
             let path = json!({"address": "192.0.2.21", "port": port, "endPort": port, "gateways": [gateway]});
-            json!({"spec": {"routeKind": kind, "returnPaths": [path]}})
+            pool_with(json!({"routeKind": kind, "returnPaths": [path]}))
         };
         let paths = ReturnPaths::of(&[
-            json!({"spec": {}}),
+            pool_with(json!({})),
             pool("TCPRoute", 53, "192.0.2.101"),
             pool("UDPRoute", 53, "192.0.2.100"),
             pool("TCPRoute", 5432, "192.0.2.100"),

@@ -1,11 +1,13 @@
 //! `guideway expose --acme`: the wait for the certificate.
 
 use guideway_client::{self as client, Client, RequestError};
+use guideway_resources::meta::ConditionStatus;
+use guideway_resources::resource::AcmeCertificate;
 use serde_json::Value;
 
-use super::{ExposeArgs, ExposeError, readiness};
+use super::{ExposeArgs, ExposeError};
 use crate::manifest;
-use crate::wait::{self, Progress, condition, message};
+use crate::wait::{self, Progress, condition};
 
 /// Waits until the certificate is issued, or its first order has failed.
 pub(super) async fn issued(client: &Client, args: &ExposeArgs, certificate: &Value) -> Result<(), ExposeError> {
@@ -19,21 +21,25 @@ pub(super) async fn issued(client: &Client, args: &ExposeArgs, certificate: &Val
 }
 
 async fn poll(client: &Client, path: &str) -> Result<Progress<Result<(), String>>, RequestError> {
-    let certificate = client.get(path).await?;
-    let (status, reference) = (&certificate["status"], readiness::reference(&certificate));
-    let (ready, renewable) = (condition(status, "Ready"), condition(status, "Renewable"));
-    if ready["observedGeneration"] != certificate["metadata"]["generation"] {
+    let certificate: AcmeCertificate = client.read(path).await?;
+    let (status, reference) = (
+        &certificate.status,
+        format!("acmecertificate/{}", certificate.metadata.name),
+    );
+    let ready = status.conditions.iter().find(|one| one.condition_type == "Ready");
+    let Some(ready) = ready.filter(|ready| ready.observed_generation == certificate.metadata.generation) else {
         return Ok(Progress::Pending(format!(
             "{reference}: waiting for the order to start"
         )));
-    }
-    let state = format!("{reference}: {}", message(renewable));
-    let has_failed = renewable["status"] == "False";
-    if ready["status"] == "True" {
+    };
+    let (renewable, message) = condition(&status.conditions, AcmeCertificate::RENEWABLE);
+    let state = format!("{reference}: {message}");
+    let has_failed = renewable == ConditionStatus::False;
+    if ready.status == ConditionStatus::True {
         client::warn(has_failed.then_some(state).as_slice());
         return Ok(Progress::Done(Ok(())));
     }
-    Ok(if has_failed && status["order"].is_null() {
+    Ok(if has_failed && status.order.is_none() {
         Progress::Done(Err(state))
     } else {
         Progress::Pending(state)

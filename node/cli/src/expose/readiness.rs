@@ -4,13 +4,18 @@
 use std::time::{Duration, Instant};
 
 use guideway_client::addresses::GROUP;
-use guideway_client::list::matching;
+use guideway_client::list::read_all;
 use guideway_client::{Client, RequestError};
-use guideway_resources::resource::WriterStatus;
+use guideway_resources::meta::ConditionStatus;
+use guideway_resources::resource::{Backend, Gateway, WriterStatus};
+use guideway_wire::Computed;
+use guideway_wire::endpoint_health::{Health, HealthBody, HealthSpec};
+use guideway_wire::pool::PoolBody;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::{ExposeArgs, Written};
-use crate::wait::{self, Progress, WaitError, condition, message};
+use crate::wait::{self, Progress, WaitError, condition};
 use crate::{manifest, survival};
 
 /// Endpoints whose last probe is read in one poll; each read queries every node. The others count once they are marked
@@ -27,7 +32,7 @@ pub(super) struct Serving {
     /// Endpoints that fail their check, and names that do not resolve.
     pub(super) warnings: Vec<String>,
     /// The route object, with its `SurvivesNodeLoss` condition.
-    pub(super) route: Value,
+    pub(super) route: Option<survival::Route>,
 }
 
 /// The results of the endpoints' probes.
@@ -61,46 +66,50 @@ async fn poll(
     // The remaining first health checks and the forwarding mode are optional, so they get only half of the timeout.
     let is_early = began.elapsed() < args.timeout / 2;
     let gateway = client.get(&path("Gateway")).await?;
-    let programmed = condition(&gateway["status"], "Programmed");
-    if programmed["status"] != "True" {
-        let state = format!("{}: {}", reference(&gateway), message(programmed));
-        return Ok(Progress::Pending(state));
+    let addresses = guideway_expose::addresses(&gateway);
+    let gateway: Gateway = serde_json::from_value(gateway)?;
+    let (programmed, message) = condition(&gateway.status.conditions, "Programmed");
+    if programmed != ConditionStatus::True {
+        return Ok(Progress::Pending(format!("gateway/{}: {message}", args.name)));
     }
-    let backend = client.get(&path("Backend")).await?;
-    let resolved = condition(&backend["status"], "ResolvedRefs");
-    let unresolved = format!("{}: {}", reference(&backend), message(resolved));
-    let writer: Option<WriterStatus> = serde_json::from_value(backend["status"]["writer"].clone()).unwrap_or_default();
-    if let Some(vacancy) = writer.as_ref().and_then(WriterStatus::vacancy) {
+    let mut serving = Serving {
+        addresses,
+        warnings: Vec::new(),
+        route: None,
+    };
+    // A redirect has nothing but its Gateway.
+    if written.object("Backend").is_none() {
+        return Ok(Progress::Done(serving));
+    }
+    let backend: Backend = client.read(&path("Backend")).await?;
+    let (resolved, message) = condition(&backend.status.conditions, "ResolvedRefs");
+    let unresolved = format!("backend/{}: {message}", args.name);
+    let writer = backend.status.writer.as_ref();
+    if let Some(vacancy) = writer.and_then(WriterStatus::vacancy) {
         return Ok(Progress::Pending(format!(
-            "{} has no writer: {vacancy}",
-            reference(&backend)
+            "backend/{} has no writer: {vacancy}",
+            args.name
         )));
     }
-    let pools = of_route(client, args, kind, "pools").await?;
-    if pools.is_empty() || pools.iter().any(|pool| !pool["status"]["preparedGeneration"].is_null()) {
+    let mut pools: Vec<PoolBody> = of_route(client, args, "pools").await?;
+    pools.retain(|pool| pool.spec.route_kind == kind);
+    if pools.is_empty() || pools.iter().any(|pool| pool.status.prepared_generation.is_some()) {
         return Ok(Progress::Pending(
             "waiting for the nodes to activate the new table".to_owned(),
         ));
     }
-    let has_endpoints = |pool: &Value| {
-        pool["status"]["endpoints"]
-            .as_array()
-            .is_some_and(|all| !all.is_empty())
-    };
-    if resolved["status"] == "Unknown" || !pools.iter().any(has_endpoints) {
+    if resolved == ConditionStatus::Unknown || pools.iter().all(|pool| pool.status.endpoints.is_empty()) {
         return Ok(Progress::Pending(unresolved));
     }
-    let mut warnings = Vec::new();
-    if backend["spec"]["healthCheck"]["active"].is_object() {
+    if backend
+        .spec
+        .health_check
+        .as_ref()
+        .is_some_and(|check| check.active.is_some())
+    {
         let probes = probes(client, args, kind).await?;
         if probes.passed == 0 && probes.unknown == 0 && !probes.failures.is_empty() {
-            let first = probes
-                .failures
-                .iter()
-                .take(3)
-                .map(String::as_str)
-                .collect::<Vec<_>>()
-                .join("; ");
+            let first = probes.failures[..probes.failures.len().min(3)].join("; ");
             return Ok(Progress::Pending(format!("no endpoint is healthy: {first}")));
         }
         // The endpoints of a single writer begin down.
@@ -108,59 +117,68 @@ async fn poll(
         if probes.passed == 0 || (may_be_unprobed && is_early && began.elapsed() < FIRST_PROBES) {
             return Ok(Progress::Pending("waiting for the first health checks".to_owned()));
         }
-        warnings = probes.failures;
+        serving.warnings = probes.failures;
     }
-    let route = client.get(&path(kind)).await?;
+    let route = client.read(&path(kind)).await?;
     if let Some(step) = survival::pending_step(&route).filter(|_| is_early) {
         return Ok(Progress::Pending(step.to_owned()));
     }
-    warnings.extend((resolved["status"] == "False").then_some(unresolved));
-    let addresses = guideway_expose::addresses(&gateway);
-    Ok(Progress::Done(Serving {
-        addresses,
-        warnings,
-        route,
-    }))
+    serving
+        .warnings
+        .extend((resolved == ConditionStatus::False).then_some(unresolved));
+    serving.route = Some(route);
+    Ok(Progress::Done(serving))
 }
 
-/// The Pools or EndpointHealths of the service's route.
-async fn of_route(client: &Client, args: &ExposeArgs, kind: &str, plural: &str) -> Result<Vec<Value>, RequestError> {
+/// The Pools or EndpointHealths of the routes with the service's name.
+async fn of_route<T: DeserializeOwned>(
+    client: &Client,
+    args: &ExposeArgs,
+    plural: &str,
+) -> Result<Vec<T>, RequestError> {
     let path = format!("{GROUP}/namespaces/{}/{plural}", args.namespace);
-    let selector = format!("spec.route={}/{}", args.namespace, args.name);
-    let mut objects = matching(client, &path, Some(&selector)).await?;
-    objects.retain(|object| object["spec"]["routeKind"] == kind);
-    Ok(objects)
+    read_all(
+        client,
+        &path,
+        Some(&format!("spec.route={}/{}", args.namespace, args.name)),
+    )
+    .await
 }
 
 /// A new endpoint counts as up before its first probe, so only a probe shows that it works.
 async fn probes(client: &Client, args: &ExposeArgs, kind: &str) -> Result<Probes, RequestError> {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let failure = |health: &Value, cause: &Value| {
-        let (endpoint, reason) = (text(&health["spec"]["endpoint"]), text(&cause["reason"]));
-        let hint = match reason.contains("Connection refused") {
-            true => " (check the port, and that the server is not bound to localhost only)",
-            false => "",
+    let failure = |spec: &HealthSpec, reason: Option<&String>| {
+        let hint = match &*spec.check.kind {
+            "TCP" => " (check the port, and that the server is not bound to localhost only)",
+            _ => "",
         };
-        format!("endpoint {endpoint} fails its health check: {reason}{hint}")
+        let reason = reason.map_or("", String::as_str);
+        format!("endpoint {} fails its health check: {reason}{hint}", spec.endpoint)
     };
-    let healths = of_route(client, args, kind, "endpointhealths").await?;
-    let (down, up): (Vec<Value>, Vec<Value>) = healths.into_iter().partition(|one| one["status"]["health"] == "Down");
+    let mut healths: Vec<Computed<HealthBody>> = of_route(client, args, "endpointhealths").await?;
+    healths.retain(|health| health.body.spec.route_kind == kind);
+    let (down, up): (Vec<_>, Vec<_>) = healths
+        .into_iter()
+        .partition(|one| one.body.status.health == Health::Down);
     let mut probes = Probes::default();
     for health in up.iter().take(PROBES_READ) {
-        let name = text(&health["metadata"]["name"]);
-        let path = format!("{GROUP}/namespaces/{}/endpointhealths/{name}", args.namespace);
-        let detail = client.find(&path).await?.unwrap_or_default();
-        let nodes = detail["status"]["nodes"].as_array().into_iter().flatten();
-        let last: Vec<&Value> = nodes.filter_map(|node| node.get("lastProbe")).collect();
+        let path = format!(
+            "{GROUP}/namespaces/{}/endpointhealths/{}",
+            args.namespace, health.metadata.name
+        );
+        let detail: Option<HealthBody> = client.find(&path).await?.map(serde_json::from_value).transpose()?;
+        let nodes = detail.iter().flat_map(|detail| &detail.status.nodes);
+        let last = Vec::from_iter(nodes.filter_map(|node| node.last_probe.as_ref()));
         match last.first() {
             None => probes.unknown += 1,
-            Some(_) if last.iter().any(|probe| probe["passed"] == true) => probes.passed += 1,
-            Some(probe) => probes.failures.push(failure(health, probe)),
+            Some(_) if last.iter().any(|probe| probe.passed) => probes.passed += 1,
+            Some(probe) => probes.failures.push(failure(&health.body.spec, probe.reason.as_ref())),
         }
     }
-    probes
-        .failures
-        .extend(down.iter().map(|health| failure(health, &health["status"])));
+    let down = down
+        .iter()
+        .map(|health| failure(&health.body.spec, health.body.status.reason.as_ref()));
+    probes.failures.extend(down);
     probes.failures.sort();
     Ok(probes)
 }

@@ -3,13 +3,15 @@
 use guideway_client::addresses::GROUP;
 use guideway_client::change_set::Applied;
 use guideway_client::{Client, RequestError};
-use guideway_expose::{Error, LABEL, Plan};
-use serde_json::{Map, Value, json};
+use guideway_expose::{Error, Plan, Spec};
+use guideway_wire::exposed_service::ServiceBody;
+use serde_json::{Value, json};
 
 use super::{ExposeArgs, ExposeError};
 
 /// The fields whose flags have other names.
-const FLAGS: [(&str, &str); 7] = [
+const FLAGS: [(&str, &str); 8] = [
+    ("redirectToHTTPS", "redirect-to-https"),
     ("ports", "port"),
     ("endpoints", "to"),
     ("addEndpoints", "add"),
@@ -31,7 +33,7 @@ pub(super) struct Written {
 impl Written {
     /// The first object of a kind that the service has.
     pub(super) fn object(&self, kind: &str) -> Option<&Value> {
-        let kept = self.applied.objects.iter().filter(|(result, _)| result != "deleted");
+        let kept = self.applied.objects().filter(|(result, _)| result != "deleted");
         kept.map(|(_, object)| object).find(|object| object["kind"] == kind)
     }
 
@@ -43,34 +45,41 @@ impl Written {
 
 /// The flags that are given, as `spec` of an ExposedService.
 fn spec(args: &ExposeArgs) -> Value {
-    let mut spec = json!({
-        "ports": args.ports,
-        "protocol": args.udp.then_some("UDP"),
-        "endpoints": args.endpoints,
-        "addEndpoints": args.added,
-        "removeEndpoints": args.removed,
-        "weights": Map::from_iter(args.weights.iter().map(|(host, weight)| (host.clone(), json!(weight)))),
-        "standby": args.standbys,
-        "singleWriter": args.single_writer,
-        "hostnames": args.sni,
-        "acme": args.acme,
-        "issuer": args.issuer,
-        "quic": args.quic,
-        "addresses": args.addresses,
-        "allow": args.allow,
-        "check": args.check,
-        "checkInterval": args.check_interval,
-        "checkSecret": args.check_secret,
-        "closeOnDown": args.close_on_down,
-        "forwarding": args.forwarding,
-        "preserveClientAddress": args.preserve_client_address,
-        "affinity": args.affinity,
-        "affinityGroup": args.affinity_group,
-        "idleTimeout": args.idle_timeout,
-        "reset": args.reset,
+    let args = args.clone();
+    let mut spec = json!(Spec {
+        ports: args.ports,
+        protocol: args.udp.then(|| "UDP".to_owned()),
+        endpoints: args.endpoints,
+        add_endpoints: args.added,
+        remove_endpoints: args.removed,
+        weights: args.weights.into_iter().collect(),
+        standby: args.standbys,
+        single_writer: args.single_writer,
+        hostnames: args.sni,
+        acme: args.acme,
+        issuer: args.issuer,
+        quic: args.quic,
+        addresses: args.addresses,
+        allow: args.allow,
+        check: args.check,
+        check_interval: args.check_interval,
+        check_secret: args.check_secret,
+        close_on_down: args.close_on_down,
+        forwarding: args.forwarding.map(Into::into),
+        preserve_client_address: args.preserve_client_address,
+        affinity: args.affinity,
+        affinity_group: args.affinity_group,
+        idle_timeout: args.idle_timeout,
+        proxy_protocol: args.proxy_protocol,
+        certificate: args.certificate,
+        redirect_to_https: args.redirect_to_https,
+        client_policy: args.client_policy.unwrap_or_default(),
+        backend_policy: args.backend_policy.unwrap_or_default(),
+        reset: Vec::new(),
     });
-    if let Some(fields) = spec.as_object_mut() {
-        fields.retain(|_, value| ![Value::Null, json!(false), json!([]), json!({})].contains(value));
+    // The values of --reset are named after the flags, and serialize as the fields.
+    if !args.reset.is_empty() {
+        spec["reset"] = json!(args.reset);
     }
     spec
 }
@@ -78,10 +87,10 @@ fn spec(args: &ExposeArgs) -> Value {
 /// Whether the cluster answers, and has the service.
 pub(super) async fn exists(client: &Client, args: &ExposeArgs) -> bool {
     let path = format!(
-        "{GROUP}/namespaces/{}/backends/{}?resourceVersion=0",
+        "{GROUP}/namespaces/{}/exposedservices/{}?resourceVersion=0",
         args.namespace, args.name
     );
-    (client.get(&path).await).is_ok_and(|backend| backend["metadata"]["labels"][LABEL] == args.name.as_str())
+    client.get(&path).await.is_ok()
 }
 
 /// Creates or changes the service.
@@ -93,13 +102,15 @@ pub(super) async fn send(client: &Client, args: &ExposeArgs, dry_run: bool) -> R
     );
     let response = client.merge_patch(&path, &json!({ "spec": spec(args) })).await;
     let (service, warnings) = response.map_err(refusal)?;
-    let status = &service["status"];
-    let texts = |field: &str| serde_json::from_value(status[field].clone()).unwrap_or_default();
+    let ServiceBody { status, .. } = serde_json::from_value(service).map_err(RequestError::from)?;
     Ok(Written {
-        applied: Applied::of(&status["change"], warnings),
-        removed_endpoints: texts("removedEndpoints"),
-        advice: texts("advice"),
-        manifests: status["manifests"].as_array().cloned().unwrap_or_default(),
+        applied: Applied {
+            status: status.change.unwrap_or_default(),
+            warnings,
+        },
+        removed_endpoints: status.removed_endpoints,
+        advice: status.advice,
+        manifests: status.manifests.into_iter().map(|object| object.0).collect(),
     })
 }
 
@@ -115,14 +126,13 @@ pub(super) fn plan(args: &ExposeArgs) -> Result<Plan, ExposeError> {
 
 fn refusal(error: RequestError) -> ExposeError {
     let message = error.message();
-    match message
-        .strip_prefix("ExposedService")
-        .and_then(|rest| rest.split_once(" is invalid: "))
-    {
-        Some((_, rule)) => ExposeError::Usage(with_flags(rule)),
-        None if error.is_conflict() && message.contains("Apply failed with") => ExposeError::Conflict { message },
-        None if error.is_conflict() => ExposeError::Rejected { problem: message },
-        None => ExposeError::Request(error),
+    match (&error, error.causes().first()) {
+        (RequestError::Refused { details, .. }, Some(cause)) if details.kind == "ExposedService" => {
+            ExposeError::Usage(with_flags(&format!("{}: {}", cause.field, cause.message)))
+        }
+        _ if error.is_field_conflict() => ExposeError::Conflict { message },
+        _ if error.is_conflict() => ExposeError::Rejected { problem: message },
+        _ => ExposeError::Request(error),
     }
 }
 

@@ -3,9 +3,9 @@
 use clap::Args;
 use guideway_client::Client;
 use guideway_client::addresses::GROUP;
-use serde_json::json;
+use guideway_wire::revision::{ConfirmationSpec, ConfirmationStatus};
 
-use super::{HistoryError, REQUEST_TIMEOUT, items};
+use super::{HistoryError, REQUEST_TIMEOUT};
 use crate::exit::Failure;
 use crate::output::print;
 use crate::{ServerArgs, access};
@@ -20,9 +20,12 @@ pub(crate) struct ConfirmArgs {
 
 pub(super) async fn execute(args: &ConfirmArgs) -> Result<(), Failure> {
     let client = Client::new(access(&args.server)?, REQUEST_TIMEOUT);
-    let confirmation = json!({"metadata": {"name": "confirm"}, "spec": {"revision": args.revision}});
-    let response = client.post(&format!("{GROUP}/confirmations"), &confirmation).await;
-    let response = response.map_err(HistoryError::Request)?;
-    let mut revisions = items(&response["status"]["revisions"]).iter();
-    revisions.try_for_each(|revision| print(&format!("Revision {revision} confirmed.\n")))
+    let spec = ConfirmationSpec {
+        revision: args.revision.into(),
+    };
+    let response = client
+        .submit::<ConfirmationStatus>(&format!("{GROUP}/confirmations"), "confirm", spec)
+        .await;
+    let (status, _) = response.map_err(HistoryError::Request)?;
+    (status.revisions.iter()).try_for_each(|revision| print(&format!("Revision {revision} confirmed.\n")))
 }

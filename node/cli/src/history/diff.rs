@@ -1,17 +1,21 @@
 //! `guideway diff`: unified diffs of manifests.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
+use guideway_client::list::Page;
 use guideway_client::{self as client, Client, RequestError};
 use guideway_resources::Kind;
 use guideway_state::history::comparable_manifests;
 use guideway_system::text::percent;
+use guideway_wire::change_set::{AppliedObject, ApplyResult};
+use guideway_wire::revision::{ChangedObject, RevisionBody};
 use hyper::StatusCode;
 use serde_json::Value;
 use similar::TextDiff;
 
-use super::{HistoryError, REQUEST_TIMEOUT, REVISIONS, items, newest, object_name, text};
+use super::{HistoryError, REQUEST_TIMEOUT, REVISIONS, name_of_change, object_name};
 use crate::exit::Failure;
 use crate::output::print;
 use crate::{ServerArgs, access, apply};
@@ -54,11 +58,8 @@ pub(super) async fn execute(args: &DiffArgs) -> Result<(), Failure> {
 /// Returns the diff and the warnings of the dry run.
 async fn of_files(client: &Client, args: &DiffArgs) -> Result<(String, Vec<String>), Failure> {
     let sent = apply::preview(client, &args.filenames, &args.scope).await?;
-    let mut diff = of_results(client, &sent.status["objects"]).await?;
-    for object in sent.pruned {
-        let name = object_name(&object["kind"], &object["metadata"]);
-        diff += &unified(&name, comparable_manifests(Some(object), None).0.as_ref(), None);
-    }
+    let pruned = BTreeMap::from_iter(sent.pruned.into_iter().map(|object| (name_of(&object), object)));
+    let diff = of_results(client, &sent.status.objects, pruned).await?;
     Ok((diff, sent.warnings))
 }
 
@@ -67,46 +68,62 @@ async fn of_revisions(client: &Client, args: &DiffArgs) -> Result<String, Histor
         (Some(since), Some(later)) => (later, format!("?since={since}")),
         (Some(number), None) => (number, String::new()),
         (None, _) => {
-            let latest = newest(client, 1).await?["items"][0]["spec"]["number"].as_u64();
+            let page: Page<RevisionBody> = client.read(&format!("{REVISIONS}?limit=1")).await?;
+            let latest = page.items.first().map(|revision| revision.spec.number);
             (latest.ok_or(HistoryError::Empty)?, String::new())
         }
     };
-    let revision = match client.get(&format!("{REVISIONS}/{number}{query}")).await {
+    let revision: RevisionBody = match client.read(&format!("{REVISIONS}/{number}{query}")).await {
         Err(RequestError::Refused { status, .. }) if status == StatusCode::NOT_FOUND => {
             return Err(HistoryError::NotFound(number));
         }
         result => result?,
     };
-    if revision["spec"]["truncated"] == true {
+    if revision.spec.truncated {
         return Err(HistoryError::Truncated(number));
     }
-    Ok(of_changes(&revision["spec"]["changes"]))
+    Ok(of_changes(&revision.spec.changes))
 }
 
-/// Compares the results of a ChangeSet's dry run with the stored objects.
-async fn of_results(client: &Client, results: &Value) -> Result<String, HistoryError> {
+/// Compares the results of a ChangeSet's dry run with the stored objects. `known` has some of those, by name.
+async fn of_results(
+    client: &Client,
+    results: &[AppliedObject],
+    mut known: BTreeMap<String, Value>,
+) -> Result<String, HistoryError> {
     let mut diff = String::new();
-    let is_written = |result: &&Value| result["result"] != "Unchanged" && result["result"] != "Deleted";
-    for result in items(results).iter().filter(is_written) {
-        let object = &result["object"];
-        let stored = match path_of(object).filter(|_| result["result"] != "Created") {
-            Some(path) => Some(client.get(&path).await?),
-            None => None,
+    for AppliedObject { result, object } in results.iter().filter(|one| one.result != ApplyResult::Unchanged) {
+        let name = name_of(&object.0);
+        let stored = match (known.remove(&name), path_of(&object.0)) {
+            (None, Some(path)) if *result != ApplyResult::Created => Some(client.get(&path).await?),
+            (stored, _) => stored,
         };
-        let (before, after) = comparable_manifests(stored, Some(object.clone()));
-        let name = object_name(&object["kind"], &object["metadata"]);
+        let (before, after) = comparable_manifests(stored, (*result != ApplyResult::Deleted).then(|| object.0.clone()));
         diff += &unified(&name, before.as_ref(), after.as_ref());
     }
     Ok(diff)
 }
 
 /// The diff of the `changes` of a Revision or Rollback.
-pub(super) fn of_changes(changes: &Value) -> String {
-    let diffs = items(changes).iter().map(|change| {
-        let name = object_name(&change["kind"], change);
-        unified(&name, change.get("before"), change.get("after"))
+pub(super) fn of_changes(changes: &[ChangedObject]) -> String {
+    let diffs = changes.iter().map(|change| {
+        let [before, after] = [&change.before, &change.after].map(|side| side.as_ref().map(|object| &object.0));
+        unified(&name_of_change(change), before, after)
     });
     diffs.collect()
+}
+
+fn name_of(object: &Value) -> String {
+    let metadata = &object["metadata"];
+    object_name(
+        text(&object["kind"]),
+        text(&metadata["namespace"]),
+        text(&metadata["name"]),
+    )
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
 }
 
 fn unified(name: &str, before: Option<&Value>, after: Option<&Value>) -> String {

@@ -2,9 +2,9 @@
 
 use clap::Args;
 use guideway_client::{self as client, Client};
-use serde_json::{Value, json};
+use guideway_wire::revision::{RollbackSpec, RollbackStatus};
 
-use super::{HistoryError, REQUEST_TIMEOUT, diff, items, summary, text};
+use super::{HistoryError, REQUEST_TIMEOUT, diff, summary};
 use crate::exit::Failure;
 use crate::output::print;
 use crate::prompt::{self, Answer};
@@ -32,23 +32,24 @@ pub(crate) struct RollbackArgs {
 
 pub(super) async fn execute(args: &RollbackArgs) -> Result<(), Failure> {
     let client = Client::new(access(&args.server)?, REQUEST_TIMEOUT);
-    let mut spec = match args.only {
-        Some(only) => json!({ "revision": only }),
-        None => json!({ "toRevision": args.to }),
+    let mut spec = RollbackSpec {
+        revision: args.only.into(),
+        to_revision: args.to.into(),
+        ..RollbackSpec::default()
     };
     let (preview, warnings) = send(&client, "?dryRun=All", spec.clone()).await?;
-    let to = &preview["toRevision"];
+    let to = preview.to_revision;
     let goal = match args.only {
         Some(only) => format!("revision {only}"),
         None => {
-            spec["toRevision"] = to.clone();
+            spec.to_revision = to.into();
             format!("to revision {to}")
         }
     };
-    print(&diff::of_changes(&preview["changes"]))?;
-    let skipped = items(&preview["skipped"]).iter().map(|note| text(note).to_owned());
+    print(&diff::of_changes(&preview.changes))?;
+    let skipped = preview.skipped.iter().cloned();
     client::warn(&skipped.chain(warnings).collect::<Vec<String>>());
-    if items(&preview["changes"]).is_empty() {
+    if preview.changes.is_empty() {
         return print(&format!(
             "Nothing to change for {}; --to selects an earlier one.\n",
             goal.trim_start_matches("to ")
@@ -63,26 +64,19 @@ pub(super) async fn execute(args: &RollbackArgs) -> Result<(), Failure> {
     // A change after the preview must not be undone unseen, unless the user asked for this revision whatever came after
     // it.
     if !args.yes || args.to.or(args.only).is_none() {
-        spec["fromRevision"] = preview["fromRevision"].clone();
+        spec.from_revision = preview.from_revision.into();
     }
     let (done, _) = send(&client, "", spec).await?;
     print(&format!("{}Rolled back {goal}.\n", lines(&done)))
 }
 
 /// Creates a Rollback; returns its status and the warnings.
-async fn send(client: &Client, query: &str, spec: Value) -> Result<(Value, Vec<String>), HistoryError> {
-    let rollback = json!({
-        "apiVersion": "guideway.dev/v1alpha1",
-        "kind": "Rollback",
-        "metadata": { "name": "rollback" },
-        "spec": spec,
-    });
-    let (answer, warnings) = client.post_warned(&format!("{ROLLBACKS}{query}"), &rollback).await?;
-    Ok((answer["status"].clone(), warnings))
+async fn send(client: &Client, query: &str, spec: RollbackSpec) -> Result<(RollbackStatus, Vec<String>), HistoryError> {
+    Ok(client.submit(&format!("{ROLLBACKS}{query}"), "rollback", spec).await?)
 }
 
-fn lines(status: &Value) -> String {
-    let changes = items(&status["changes"]).iter();
+fn lines(status: &RollbackStatus) -> String {
+    let changes = status.changes.iter();
     changes.map(|change| summary(change) + "\n").collect()
 }
 

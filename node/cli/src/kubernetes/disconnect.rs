@@ -5,9 +5,10 @@ use std::time::Duration;
 use clap::Args;
 use guideway_client::addresses::GROUP;
 use guideway_client::{Client, RequestError};
+use guideway_resources::meta::ConditionStatus;
 use guideway_resources::resource::KubernetesSource;
 use guideway_system::text::percent::encoded;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::NAMESPACE;
@@ -41,21 +42,26 @@ pub(super) async fn execute(client: &Client, args: &DisconnectArgs) -> Result<St
     let name = &args.name;
     let path = format!("{GROUP}/kubernetessources/{}", encoded(name));
     let patch = json!({"spec": {"disconnect": true}});
-    let (mut source, _) = client
+    let (patched, _) = client
         .merge_patch(&format!("{path}?fieldValidation=Strict"), &patch)
         .await?;
+    let mut source: KubernetesSource = serde_json::from_value(patched).map_err(RequestError::from)?;
     let deadline = Instant::now() + DEADLINE;
     while !is_cleared(&source) {
         if Instant::now() >= deadline {
-            let failed = conditions(&source).filter(|condition| condition["status"] == "False");
-            let messages: Vec<&str> = failed.filter_map(|condition| condition["message"].as_str()).collect();
+            let failed = source
+                .status
+                .conditions
+                .iter()
+                .filter(|condition| condition.status == ConditionStatus::False);
+            let messages: Vec<&str> = failed.map(|condition| condition.message.as_str()).collect();
             return Err(DisconnectError::NotCleared {
                 name: name.clone(),
                 conditions: messages.join("; "),
             });
         }
         sleep(POLL_INTERVAL).await;
-        match client.get(&path).await {
+        match client.read(&path).await {
             Err(error) if error.is_transient() => {}
             result => source = result?,
         }
@@ -63,7 +69,7 @@ pub(super) async fn execute(client: &Client, args: &DisconnectArgs) -> Result<St
     client.delete(&path).await?;
     // Only the Secret that `connect` created.
     let secret = format!("{name}-kubeconfig");
-    if source["spec"]["kubeconfigSecretRef"] == json!({"namespace": NAMESPACE, "name": secret}) {
+    if source.spec.kubeconfig_secret_ref.namespace == NAMESPACE && source.spec.kubeconfig_secret_ref.name == secret {
         client
             .delete(&format!("/api/v1/namespaces/{NAMESPACE}/secrets/{}", encoded(&secret)))
             .await?;
@@ -73,14 +79,10 @@ pub(super) async fn execute(client: &Client, args: &DisconnectArgs) -> Result<St
     ))
 }
 
-fn conditions(source: &Value) -> impl Iterator<Item = &Value> {
-    source["status"]["conditions"].as_array().into_iter().flatten()
-}
-
-fn is_cleared(source: &Value) -> bool {
-    conditions(source).any(|condition| {
-        condition["type"] == KubernetesSource::STATUS_CLEARED
-            && condition["status"] == "True"
-            && condition["observedGeneration"] == source["metadata"]["generation"]
+fn is_cleared(source: &KubernetesSource) -> bool {
+    source.status.conditions.iter().any(|condition| {
+        condition.condition_type == KubernetesSource::STATUS_CLEARED
+            && condition.status == ConditionStatus::True
+            && condition.observed_generation == source.metadata.generation
     })
 }

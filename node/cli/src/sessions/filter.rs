@@ -39,8 +39,8 @@ pub(super) struct Filter {
     /// Client IP:port, :port, IP address, or CIDR such as 10.0.0.0/8
     #[arg(long, value_name = "CLIENT")]
     client: Option<String>,
-    /// Endpoint of the session
-    #[arg(long, value_name = "ADDRESS:PORT")]
+    /// Endpoint of the session as ADDRESS:PORT, or the name of its server
+    #[arg(long, value_name = "ENDPOINT")]
     endpoint: Option<String>,
     /// Minimum age, such as 5m
     #[arg(long, value_name = "DURATION")]
@@ -162,7 +162,7 @@ fn client(text: &str) -> Client {
 }
 
 /// A path with a query.
-pub(super) fn path<'a>(collection: &str, parameters: impl Iterator<Item = (&'a str, &'a str)>) -> String {
+pub(crate) fn path<'a>(collection: &str, parameters: impl Iterator<Item = (&'a str, &'a str)>) -> String {
     let mut path = collection.to_owned();
     for (index, (name, value)) in parameters.enumerate() {
         path.push(if index == 0 { '?' } else { '&' });

@@ -44,7 +44,7 @@ async fn close_named(client: &Client, arguments: &Arguments) -> Result<(), Sessi
         let query = path(&collection(None), [("fieldSelector", wanted.as_str())].into_iter());
         let (found, warnings) = client.get_warned(&query).await?;
         warn(&warnings);
-        let Some(session) = found["items"].get(0).map(Session::of) else {
+        let Some(session) = found["items"].get(0).map(Session::of).transpose()? else {
             gone.push(name.clone());
             continue;
         };

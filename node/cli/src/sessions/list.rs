@@ -44,13 +44,13 @@ pub(super) async fn run(client: &Client, arguments: &Arguments) -> Result<(), Se
             listed.items.len()
         )]);
     }
-    write(&print(&listed, arguments.output))?;
+    write(&print(&listed, arguments.output)?)?;
     Ok(())
 }
 
-fn print(listed: &Listed, output: Output) -> String {
-    let sessions = || listed.items.iter().map(Session::of).collect::<Vec<_>>();
-    match output {
+fn print(listed: &Listed, output: Output) -> Result<String, SessionsError> {
+    let sessions = || listed.items.iter().map(Session::of).collect::<Result<Vec<_>, _>>();
+    Ok(match output {
         Output::Json | Output::Yaml => {
             let list = json!({
                 "apiVersion": "guideway.dev/v1alpha1",
@@ -65,7 +65,7 @@ fn print(listed: &Listed, output: Output) -> String {
             format.document(&list).unwrap_or_default()
         }
         Output::Table | Output::Wide if listed.items.is_empty() => "No sessions found.\n".to_owned(),
-        Output::Table => table(&sessions(), false),
-        Output::Wide => table(&sessions(), true),
-    }
+        Output::Table => table(&sessions()?, false),
+        Output::Wide => table(&sessions()?, true),
+    })
 }

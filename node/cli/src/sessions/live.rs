@@ -1,8 +1,15 @@
 //! Fetches sessions from the API and formats them.
 
+use std::net::SocketAddr;
+
 use guideway_client::Client;
+use guideway_client::RequestError;
+use guideway_client::list::Page;
 use guideway_system::text::columns;
 use guideway_system::text::percent::encoded;
+use guideway_wire::session::SessionBody;
+use guideway_wire::{Computed, name_of};
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::filter::Filter;
@@ -66,12 +73,11 @@ pub(super) async fn fetch(client: &Client, filter: &Filter, sort: &str, most: us
         if !token.is_empty() {
             page.push(("continue", token.as_str()));
         }
-        let (mut response, warnings) = client.get_warned(&filter.query(&collection, &page)).await?;
+        let (response, warnings) = client.get_warned(&filter.query(&collection, &page)).await?;
         warn(&warnings);
-        if let Value::Array(items) = response["items"].take() {
-            listed.items.extend(items);
-        }
-        token = text(&response["metadata"]["continue"]);
+        let page: Page<Value> = serde_json::from_value(response).map_err(RequestError::from)?;
+        listed.items.extend(page.items);
+        token = page.metadata.next;
         listed.more = !token.is_empty();
         if !listed.more || listed.items.len() >= most {
             return Ok(listed);
@@ -84,40 +90,45 @@ impl Session {
     pub(super) fn busy_item(&self, rates: Option<[u64; 2]>) -> Value {
         let from_endpoint = |bytes: [u64; 2]| self.sees_replies.then_some(bytes[1]);
         serde_json::json!({
-            "name": self.name, "namespace": self.namespace, "client": self.client, "endpoint": self.endpoint, "ageSeconds": self.age_seconds,
+            "name": self.name, "namespace": self.namespace, "client": self.client, "endpoint": self.endpoint.rsplit('=').next(), "ageSeconds": self.age_seconds,
             "bytesFromClient": self.bytes[0], "bytesFromEndpoint": from_endpoint(self.bytes),
             "bytesPerSecondFromClient": rates.map(|rates| rates[0]), "bytesPerSecondFromEndpoint": rates.and_then(from_endpoint),
         })
     }
 
     /// Parses an API object.
-    pub(super) fn of(object: &Value) -> Session {
-        let (metadata, spec, status) = (&object["metadata"], &object["spec"], &object["status"]);
-        let number = |value: &Value| value.as_u64().unwrap_or_default();
-        let listener = &spec["listener"];
-        Session {
-            name: text(&metadata["name"]),
-            namespace: text(&metadata["namespace"]),
-            node: text(&spec["node"]),
-            protocol: text(&spec["protocol"]),
-            listener: format!("{}/{}", text(&listener["gateway"]), text(&listener["name"])),
-            route: text(&spec["route"]),
-            client: text(&spec["client"]),
-            endpoint: text(&spec["endpoint"]),
-            source: text(&status["sourceAddress"]),
-            sni: text(&spec["sni"]),
-            why: text(&status["choice"]["reason"]),
-            state: text(&status["state"]),
-            survives: match status["survival"]["survives"].as_bool() {
-                Some(true) => "yes".to_owned(),
-                Some(false) => format!("no:{}", text(&status["survival"]["reason"])),
+    pub(super) fn of(object: &Value) -> Result<Session, RequestError> {
+        let Computed {
+            metadata,
+            body: SessionBody { spec, status },
+        } = Computed::deserialize(object)?;
+        let address = |address: Option<SocketAddr>| address.map(|address| address.to_string()).unwrap_or_default();
+        Ok(Session {
+            name: metadata.name,
+            namespace: metadata.namespace.unwrap_or_default(),
+            node: spec.node,
+            protocol: name_of(spec.protocol),
+            listener: format!("{}/{}", spec.listener.gateway, spec.listener.name),
+            route: spec.route.unwrap_or_default(),
+            client: spec.client.to_string(),
+            endpoint: match spec.server {
+                Some(server) => format!("{server}={}", address(spec.endpoint)),
+                None => address(spec.endpoint),
+            },
+            source: address(status.source_address),
+            sni: spec.sni.unwrap_or_default(),
+            why: status.choice.map(|choice| name_of(choice.reason)).unwrap_or_default(),
+            state: name_of(status.state),
+            survives: match status.survival {
+                Some(survival) if survival.survives => "yes".to_owned(),
+                Some(survival) => format!("no:{}", name_of(survival.reason)),
                 None => String::new(),
             },
-            age_seconds: number(&status["ageSeconds"]),
-            idle_seconds: number(&status["idleSeconds"]),
-            bytes: [&status["bytesFromClient"], &status["bytesFromEndpoint"]].map(number),
-            sees_replies: status["bytesFromEndpoint"].is_u64(),
-        }
+            age_seconds: status.age_seconds,
+            idle_seconds: status.idle_seconds,
+            bytes: [status.bytes_from_client, status.bytes_from_endpoint.unwrap_or(0)],
+            sees_replies: status.bytes_from_endpoint.is_some(),
+        })
     }
 
     /// Bytes both ways.
@@ -229,22 +240,27 @@ pub(super) mod tests {
 
     /// A session with the longest values that are usual.
     pub(in super::super) fn session(name: &str, bytes: [u64; 2]) -> Session {
+        with_bytes(name, bytes[0], Some(bytes[1]))
+    }
+
+    fn with_bytes(name: &str, from_client: u64, from_endpoint: Option<u64>) -> Session {
         Session::of(&json!({
             "metadata": {"name": name, "namespace": "shop"},
             "spec": {
                 "node": "node-1", "protocol": "TCP", "client": "192.168.100.200:54321",
-                "listener": {"gateway": "front", "name": "postgres"}, "route": "shop/db", "endpoint": "192.168.101.201:15432"
+                "listener": {"namespace": "shop", "gateway": "front", "name": "postgres"}, "route": "shop/db", "endpoint": "192.168.101.201:15432"
             },
             "status": {
                 "state": "Established", "ageSeconds": 599, "idleSeconds": 599,
-                "bytesFromClient": bytes[0], "bytesFromEndpoint": bytes[1], "choice": {"reason": "table"}
+                "bytesPerSecond": 0,
+                "bytesFromClient": from_client, "bytesFromEndpoint": from_endpoint, "choice": {"reason": "table", "message": ""}
             }
-        }))
+        })).expect("a session")
     }
 
     #[test]
     fn unknown_reply_bytes_show_as_dash() {
-        let direct = Session::of(&json!({"status": {"bytesFromClient": 7}}));
+        let direct = with_bytes("direct", 7, None);
         assert_eq!(direct.cells()[6..8], ["7", "-"]);
         assert_eq!(direct.busy_cells(Some([1, 0]))[..4], ["1", "-", "7", "-"]);
         assert_eq!(session("proxied", [7, 0]).cells()[6..8], ["7", "0"]);

@@ -110,7 +110,7 @@ async fn fetch_candidates(client: &Client, arguments: &Arguments) -> Result<Vec<
             "more than {most} sessions are active; ranking only those with the most bytes"
         )]);
     }
-    Ok(listed.items.iter().map(Session::of).collect())
+    Ok(listed.items.iter().map(Session::of).collect::<Result<_, _>>()?)
 }
 
 impl Sample {

@@ -1,10 +1,8 @@
 //! The writers of Backends with `singleWriter`, for `guideway status`.
 
-use guideway_client::nodes::items;
-use guideway_resources::resource::WriterStatus;
+use guideway_resources::resource::{Backend, WriterStatus};
 use guideway_system::text::columns;
 use serde::Serialize;
-use serde_json::Value;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Writer {
@@ -13,12 +11,11 @@ pub(super) struct Writer {
     status: WriterStatus,
 }
 
-pub(super) fn of_list(backends: &Value) -> Vec<Writer> {
-    let writers = items(backends).filter_map(|backend| {
-        let [namespace, name] = ["namespace", "name"].map(|field| backend["metadata"][field].as_str());
+pub(super) fn of_list(backends: Vec<Backend>) -> Vec<Writer> {
+    let writers = backends.into_iter().filter_map(|backend| {
         Some(Writer {
-            backend: format!("{}/{}", namespace?, name?),
-            status: serde_json::from_value(backend["status"].get("writer")?.clone()).ok()?,
+            backend: format!("{}/{}", backend.metadata.namespace, backend.metadata.name),
+            status: backend.status.writer?,
         })
     });
     writers.collect()

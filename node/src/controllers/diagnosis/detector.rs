@@ -18,6 +18,8 @@ const WINDOW_SECONDS: u64 = 10;
 const MIN_OCCURRENCES: u64 = 3;
 /// A cause clears after this long without an occurrence, even without traffic.
 const QUIET_SECONDS: u64 = 120;
+/// A finding gets new figures once its share has changed by so many points.
+const NOTABLE_PERCENT: u64 = 20;
 
 /// Turns a node's failure counters into diagnoses.
 #[derive(Debug, Default)]
@@ -42,9 +44,25 @@ struct RouteState {
 #[derive(Debug)]
 struct ActiveDiagnosis {
     finding: Finding,
+    /// When the finding's figures were taken.
+    measured: u64,
     last_seen: u64,
     /// A one-way flow has lost datagrams, so successful traffic does not clear the diagnosis.
     is_latched: bool,
+}
+
+impl ActiveDiagnosis {
+    /// Whether the current figures tell an operator something else. Each new finding costs a write to the log.
+    fn is_outdated(&self, now: u64, current: &Finding) -> bool {
+        let percent = |finding: &Finding| finding.seen * 100 / finding.of.max(1);
+        let (before, after) = (percent(&self.finding), percent(current));
+        let age = now.saturating_sub(self.measured);
+        if before >= 100 && after < 100 {
+            return true;
+        }
+        let has_changed = before.abs_diff(after) >= NOTABLE_PERCENT || (before < 100 && after >= 100);
+        (has_changed && age >= WINDOW_SECONDS) || (self.finding.endpoint != current.endpoint && age >= QUIET_SECONDS)
+    }
 }
 
 /// Two earlier samples of a counter. The current value is compared with the older.
@@ -167,31 +185,35 @@ impl RouteState {
         let share = seen.saturating_mul(100);
         let wanted = of.saturating_mul(cause.share_percent());
         let is_latched = cause == Cause::DatagramsRefused && counts.one_way_refused > self.window.last.one_way_refused;
+        let is_frequent = seen >= MIN_OCCURRENCES && share >= wanted;
+        let seconds = now.saturating_sub(self.window.older.0).max(1);
+        let finding = || Finding {
+            cause,
+            seen,
+            of,
+            seconds,
+            endpoint: counts.endpoints[cause.index()],
+            detail: match cause {
+                Cause::EndpointHandshakeFailed => counts.endpoint_tls_error.map(str::to_owned),
+                Cause::BadClientCertificate => counts.client_tls_error.map(str::to_owned),
+                _ => None,
+            },
+        };
         let Some(found) = self.found.get_mut(&cause) else {
-            if is_latched || (seen >= MIN_OCCURRENCES && share >= wanted) {
-                let finding = Finding {
-                    cause,
-                    seen,
-                    of,
-                    seconds: now.saturating_sub(self.window.older.0).max(1),
-                    endpoint: counts.endpoints[cause.index()],
-                    detail: match cause {
-                        Cause::EndpointHandshakeFailed => counts.endpoint_tls_error.map(str::to_owned),
-                        Cause::BadClientCertificate => counts.client_tls_error.map(str::to_owned),
-                        _ => None,
-                    },
+            if is_latched || is_frequent {
+                let active = ActiveDiagnosis {
+                    finding: finding(),
+                    measured: now,
+                    last_seen: now,
+                    is_latched,
                 };
-                self.found.insert(
-                    cause,
-                    ActiveDiagnosis {
-                        finding,
-                        last_seen: now,
-                        is_latched,
-                    },
-                );
+                self.found.insert(cause, active);
             }
             return;
         };
+        if is_frequent && found.is_outdated(now, &finding()) {
+            (found.finding, found.measured) = (finding(), now);
+        }
         if is_new {
             found.last_seen = now;
         }

@@ -34,6 +34,8 @@ pub(super) enum Selector {
     Connections,
     /// Sessions to these endpoints.
     To(BTreeSet<SocketAddr>),
+    /// Sessions of one namespace's routes to these endpoints.
+    Within(String, BTreeSet<SocketAddr>),
 }
 
 impl Selector {
@@ -42,6 +44,9 @@ impl Selector {
         match self {
             Selector::Connections => row.ends_with_node(),
             Selector::To(endpoints) => row.endpoint.is_some_and(|endpoint| endpoints.contains(&endpoint)),
+            Selector::Within(namespace, endpoints) => {
+                row.route_namespace() == namespace && row.endpoint.is_some_and(|endpoint| endpoints.contains(&endpoint))
+            }
         }
     }
 }
@@ -68,8 +73,12 @@ pub(super) fn works(state: &State, node: NodeId) -> Vec<Work> {
         let (selector, sharing) = match drain.spec.target.drained()? {
             Drained::Node(drained) if Some(drained) == name => (Selector::Connections, 1),
             Drained::Node(_) => return None,
-            Drained::Endpoint(_) | Drained::Backend { .. } => {
-                let selector = Selector::To(state.endpoints_of_drain(&drain.metadata.name));
+            Drained::Endpoint(_) | Drained::Backend { .. } | Drained::Server { .. } => {
+                let endpoints = state.endpoints_of_drain(&drain.metadata.name);
+                let selector = match drain.spec.target.namespace() {
+                    Some(namespace) => Selector::Within(namespace.to_owned(), endpoints),
+                    None => Selector::To(endpoints),
+                };
                 (selector, sharing(state, drain))
             }
         };

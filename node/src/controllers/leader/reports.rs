@@ -8,6 +8,8 @@ use guideway_resources::meta::{Timestamp, UnixMillis};
 use guideway_resources::resource::{Drain, DrainDetails, Drained};
 use guideway_state::{Command, State};
 
+use crate::rpc::NamespaceCount;
+
 /// One node's session counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counted {
@@ -18,6 +20,22 @@ pub(super) struct Counted {
     /// The idle ones among both.
     pub(super) idle: u64,
     pub(super) idle_at: BTreeMap<SocketAddr, u64>,
+    /// The counts for [`shared_endpoints`].
+    pub(super) within: BTreeMap<(String, SocketAddr), NamespaceCount>,
+}
+
+impl Counted {
+    /// The sessions to an endpoint that a Drain waits for; `None` if they were not requested.
+    fn of(&self, drain: &Drain, endpoint: SocketAddr) -> Option<NamespaceCount> {
+        let namespace = drain.spec.target.namespace();
+        if let Some(count) = namespace.and_then(|namespace| self.within.get(&(namespace.to_owned(), endpoint))) {
+            return Some(*count);
+        }
+        Some(NamespaceCount {
+            sessions: *self.at.get(&endpoint)?,
+            idle: self.idle_at.get(&endpoint).copied().unwrap_or(0),
+        })
+    }
 }
 
 /// The sessions of a pool are idle and busy by turns. That alone is reported at most once in this many seconds, since each report is a
@@ -33,6 +51,20 @@ pub(super) fn endpoints_to_count(state: &State) -> Option<Vec<SocketAddr>> {
         endpoints.extend(state.endpoints_of_drain(&drain.metadata.name));
     }
     any.then(|| endpoints.into_iter().collect())
+}
+
+/// The endpoints that are drained for one namespace, and that others use too.
+pub(super) fn shared_endpoints(state: &State) -> Vec<(String, SocketAddr)> {
+    let mut shared = BTreeSet::new();
+    for drain in state.drains() {
+        let Some(namespace) = drain.spec.target.namespace() else {
+            continue;
+        };
+        let endpoints = state.endpoints_of_drain(&drain.metadata.name).into_iter();
+        let endpoints = endpoints.filter(|endpoint| state.is_shared_endpoint(namespace, *endpoint));
+        shared.extend(endpoints.map(|endpoint| (namespace.to_owned(), endpoint)));
+    }
+    shared.into_iter().collect()
 }
 
 /// Whether a node that was live when the counts were requested is not live now. Such counts are void: its peers may have left its
@@ -85,7 +117,7 @@ fn details(
             Some(_) => counted.idle,
             None => endpoints
                 .iter()
-                .filter_map(|endpoint| counted.idle_at.get(endpoint))
+                .filter_map(|endpoint| Some(counted.of(drain, *endpoint)?.idle))
                 .sum(),
         });
         let (idle, kept_clients) = (idle.min(*sessions), kept.get(node).copied().unwrap_or(0));
@@ -107,7 +139,7 @@ fn remaining(state: &State, drain: &Drain, counted: &BTreeMap<NodeId, Counted>) 
     let live = state.nodes().filter(|(_, record)| record.live);
     let concerned = live.filter(|(_, record)| match target {
         Some(Drained::Node(name)) => record.facts.name == name,
-        Some(Drained::Endpoint(_) | Drained::Backend { .. }) => !record.facts.witness,
+        Some(Drained::Endpoint(_) | Drained::Backend { .. } | Drained::Server { .. }) => !record.facts.witness,
         None => false,
     });
     let left = concerned.map(|(node, record)| {
@@ -120,7 +152,9 @@ fn remaining(state: &State, drain: &Drain, counted: &BTreeMap<NodeId, Counted>) 
             (Some(counted), Some(Drained::Node(_))) => counted.all,
             (Some(counted), _) => {
                 // A Drain or endpoint that is newer than the request has no count yet.
-                let at = endpoints.iter().map(|endpoint| counted.at.get(endpoint).copied());
+                let at = endpoints
+                    .iter()
+                    .map(|endpoint| Some(counted.of(drain, *endpoint)?.sessions));
                 at.sum::<Option<u64>>()?
             }
             (None, _) => *recorded.get(&node)?,

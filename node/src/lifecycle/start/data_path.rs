@@ -25,6 +25,7 @@ use crate::lifecycle::upgrade::take_over::Predecessor;
 use crate::lifecycle::upgrade::{FORWARDING, FORWARDING_KEYS};
 use crate::parts::Parts;
 use crate::rpc::Phase;
+use crate::telemetry::server_names::ServerNames;
 
 pub(super) struct Planes {
     pub(super) data_plane: Arc<DataPlane>,
@@ -47,6 +48,7 @@ pub(super) fn start(
     let (observer, wakes) = WakeUps::new(consensus.watch(), Arc::clone(&host_ports));
     let mut settings = data_plane_config(config, (consensus.node_id(), startup.incarnation));
     settings.access_log.sink = (telemetry.syslog.access.clone()).map(|sink| -> Arc<dyn AccessLogSink> { sink });
+    settings.access_log.servers = Some(Arc::new(ServerNames(consensus.watch())));
     let (data_plane, import) = match predecessor.as_deref().map(Predecessor::clock_origin) {
         Some(origin) => {
             let (data_plane, import) = DataPlane::start_standby(settings, Arc::new(observer), origin)?;
@@ -148,6 +150,7 @@ fn data_plane_config(config: &Config, identity: (NodeId, Incarnation)) -> guidew
             },
             open_lines: config.access_log.open_lines,
             sink: None,
+            servers: None,
         },
         identity,
         ..guideway_dataplane::Config::default()

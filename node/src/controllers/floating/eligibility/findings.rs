@@ -1,13 +1,14 @@
 //! Looks for the faults of links and of the BPF program that keep a node from carrying the traffic of its floating addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use guideway_duties::eligibility::{Fault, Findings, passes_writer_check};
 use guideway_forwarding::{HostProblem, support};
 use guideway_plan::floating::ProblemKind;
 use guideway_plan::node::BindAddress;
+use guideway_plan::plan::{EndpointPhase, Pool};
 use guideway_plan::{NodeId, Plan};
 use guideway_resources::resource::ForwardingMode;
 use guideway_state::State;
@@ -88,11 +89,10 @@ fn targets(plan: &Plan, view: &View, state: &State, node: NodeId) -> Vec<Target>
             continue;
         }
         targets.extend(listener.service.routes().into_iter().map(|route| {
-            let ready = route.pool.ready().filter_map(|entry| route.pool.address(entry));
             Target {
                 address,
                 route: format!("{}/{}", route.namespace, route.name),
-                endpoints: ready.take(MAX_ENDPOINTS).collect(),
+                endpoints: probed_endpoints(&route.pool),
                 is_nat: support::mode(route) == ForwardingMode::Nat && !support::preserves_client_address(route),
                 has_single_writer: route.pool.has_single_writer,
                 passes_writer_check: (route
@@ -105,6 +105,17 @@ fn targets(plan: &Plan, view: &View, state: &State, node: NodeId) -> Vec<Target>
         }));
     }
     targets
+}
+
+/// The ready endpoints, or else those that are down. A node that is cut off follows its own health checks, which all fail.
+fn probed_endpoints(pool: &Pool) -> Vec<SocketAddr> {
+    let mut entries: Vec<u16> = pool.ready().take(MAX_ENDPOINTS).collect();
+    if entries.is_empty() && !pool.has_single_writer {
+        let all = (0..).take(pool.entries.len());
+        let down = all.filter(|entry| pool.endpoint_phase(*entry) == Some(EndpointPhase::Down));
+        entries.extend(down.take(MAX_ENDPOINTS));
+    }
+    entries.into_iter().filter_map(|entry| pool.address(entry)).collect()
 }
 
 /// Includes addresses without an interface: a network manager takes the subnet from a link that has no carrier.
@@ -145,6 +156,10 @@ fn find_faults(data_path: &DataPath, view: &View, targets: &[Target], probes: &P
     let links = [
         no_carrier.copied().map(Fault::NoCarrier),
         isolated.copied().map(Fault::Isolated),
+        // An address that BGP announces is on no link, so this is the only sign that the clients' link has failed.
+        problems
+            .contains_key(&HostProblem::BgpSessionsDown)
+            .then_some(Fault::NoBgpSession),
     ];
     let mut found = BTreeMap::new();
     for address in view.reports.keys() {
@@ -171,7 +186,7 @@ fn find_faults(data_path: &DataPath, view: &View, targets: &[Target], probes: &P
             findings.possible.insert(fault);
         }
         let reachability = probes.reachability(target);
-        findings.serves_nothing &= reachability == Reachability::Lost;
+        findings.serves_nothing &= reachability == Reachability::Lost || target.endpoints.is_empty();
         match reachability {
             Reachability::Reached(()) => continue,
             Reachability::Lost => findings.faults.extend([fault()]),
