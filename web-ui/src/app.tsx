@@ -26,13 +26,13 @@ export function App() {
   if (who.state === "out") return <SignInPage why={who.why} />;
   return (
     <>
-      <Shell user={who.user} />
+      <Shell user={who.user} namespaces={who.namespaces} />
       <Toasts />
     </>
   );
 }
 
-function Shell({ user }: { user: string }) {
+function Shell({ user, namespaces }: { user: string; namespaces: string[] }) {
   const place = usePlace();
   const [open, setOpen] = useState(false);
   const { data, error } = useNodes();
@@ -79,7 +79,7 @@ function Shell({ user }: { user: string }) {
         <LinkBanner />
         <QuorumBanner mayListNodes={!mayNotList} />
         <header className="top">
-          <NamespaceChoice />
+          {namespaces.length > 0 ? <NamespaceList names={namespaces} /> : <NamespaceChoice />}
           <span className="grow" />
           <LinkState />
           <span className="small quiet hide-phone">{user}</span>
@@ -120,15 +120,20 @@ function NamespaceChoice() {
     return (
       <label className="row small">
         Namespace
-        <input className="input" defaultValue={chosen ?? ""} placeholder="all" onBlur={(event) => chooseNamespace(event.target.value.trim() || undefined)} />
+        <input className="input" defaultValue={chosen ?? ""} placeholder="all" onKeyDown={(event) => event.key === "Enter" && event.currentTarget.blur()} onBlur={(event) => chooseNamespace(event.target.value.trim() || undefined)} />
       </label>
     );
   }
+  return <NamespaceList names={names} hasAll />;
+}
+
+function NamespaceList({ names, hasAll = false }: { names: string[]; hasAll?: boolean }) {
+  const chosen = useNamespace();
   return (
     <label className="row small">
       Namespace
       <select className="input" value={chosen ?? ""} onChange={(event) => chooseNamespace(event.target.value || undefined)}>
-        <option value="">all</option>
+        {hasAll && <option value="">all</option>}
         {[...new Set([...names, ...(chosen ? [chosen] : [])])].map((name) => (
           <option key={name}>{name}</option>
         ))}

@@ -19,7 +19,7 @@ function load<Module, Name extends keyof Module>(module: () => Promise<Module>, 
 const ServicePage = lazy(async () => ({ default: (await import("./pages/service")).ServicePage }));
 const SessionPage = lazy(async () => ({ default: (await import("./pages/session")).SessionPage }));
 
-type Permission = "audit" | "bans" | "expose" | "write";
+type Permission = "audit" | "bans" | "nodes" | "drains" | "expose" | "write";
 
 interface Page {
   path: string;
@@ -73,8 +73,8 @@ const SECTIONS: Section[] = [
     title: "Cluster",
     icon: "cluster",
     pages: [
-      { path: "cluster", title: "Nodes", component: load(() => import("./pages/cluster"), "ClusterPage") },
-      { path: "drains", title: "Drains", component: load(() => import("./pages/drains"), "DrainsPage") },
+      { path: "cluster", title: "Nodes", component: load(() => import("./pages/cluster"), "ClusterPage"), needs: "nodes" },
+      { path: "drains", title: "Drains", component: load(() => import("./pages/drains"), "DrainsPage"), needs: "drains" },
     ],
   },
   {
@@ -105,14 +105,16 @@ function usePermissions(): Record<Permission, boolean | undefined> {
   // An Edit link opens the editor for its object's namespace, whichever is selected.
   const mayWrite = useMayWrite(usePlace().query.get("namespace") ?? namespace);
   const isEditing = useStore(draft).opened !== undefined;
-  return { audit: useMay("list", resources.auditRecord), bans: useMay("list", resources.ban), expose: useMayExpose(namespace), write: isEditing || mayWrite };
+  return { audit: useMay("list", resources.auditRecord), bans: useMay("list", resources.ban), nodes: useMay("list", resources.node), drains: useMay("list", resources.drain), expose: useMayExpose(namespace), write: isEditing || mayWrite };
 }
 
 export function SectionLinks() {
   const { section } = useCurrent();
+  const may = usePermissions();
+  const isOffered = ({ pages: [{ needs }] }: Section) => !needs || may[needs] !== false;
   return (
     <nav className="nav" aria-label="Sections">
-      {SECTIONS.map((one) => (
+      {SECTIONS.filter(isOffered).map((one) => (
         <a key={one.title} href={`#/${one.pages[0].path}`} aria-current={one === section ? "true" : undefined}>
           <Icon name={one.icon} />
           {one.title}

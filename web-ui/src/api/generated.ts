@@ -1972,6 +1972,8 @@ export interface components {
              * @default 1
              */
             weight: number;
+            /** @description Name of its server. The endpoints of a namespace with one name are drained together. It does not affect the choice of an endpoint. */
+            server?: string;
             /** @description Zone of the endpoint. */
             zone?: string;
             /** @description Makes it a standby endpoint, which takes traffic only while no other endpoint answers. */
@@ -2538,6 +2540,8 @@ export interface components {
             client?: components["schemas"]["dev.guideway.v1alpha1.ClientIdentity"];
             /** @description How a client is refused. */
             refusalAction?: components["schemas"]["dev.guideway.v1alpha1.RefusalAction"];
+            /** @description Makes a TCP listener without a route answer each HTTP request with 308 and the same host, path and query over HTTPS. */
+            redirectToHTTPS?: boolean;
             /** @description Connection and rate limits. */
             connection?: components["schemas"]["dev.guideway.v1alpha1.ClientConnection"];
             /** @description TCP keepalive toward clients; absent means off. */
@@ -3219,6 +3223,8 @@ export interface components {
              *     until the Drain is deleted.
              */
             backend?: components["schemas"]["dev.guideway.v1alpha1.DrainBackend"];
+            /** @description Every endpoint of a server, including those that are added later. */
+            server?: components["schemas"]["dev.guideway.v1alpha1.DrainServer"];
             /** @description A node of the cluster. */
             node?: components["schemas"]["dev.guideway.v1alpha1.DrainNode"];
         };
@@ -3240,6 +3246,13 @@ export interface components {
             /** @description Namespace of the Backend. */
             namespace: string;
             /** @description Name of the Backend. */
+            name: string;
+        };
+        /** @description A server to drain. */
+        "dev.guideway.v1alpha1.DrainServer": {
+            /** @description The namespace of the server, and the only one whose routes are affected. Default: all. */
+            namespace?: string;
+            /** @description The name of the server, or one of its host names or IP addresses. */
             name: string;
         };
         /** @description A node to drain. */
@@ -4548,6 +4561,8 @@ export interface components {
                 peer?: string;
                 /** @description address:port of the endpoint; absent until one is selected. */
                 endpoint?: string;
+                /** @description Name of the endpoint's server, if it has one. */
+                server?: string;
                 /** @description SNI server name in the ClientHello. */
                 sni?: string;
                 /** @description First ALPN protocol in the ClientHello. */
@@ -4916,6 +4931,8 @@ export interface components {
                     mode?: "Proxy" | "NAT" | "DirectReturn" | "Auto";
                     /** @description Addresses of the route's listeners, which a DirectReturn endpoint needs on loopback. */
                     addresses?: string[];
+                    /** @description The floating addresses from which NAT may reach the endpoints. */
+                    sourceAddresses?: string[];
                 };
                 /** @description The endpoints with preserveClientAddress, which must route their replies through the nodes. */
                 returnPaths?: {
@@ -5009,6 +5026,11 @@ export interface components {
                 dnsNames?: string[];
                 /**
                  * Format: date-time
+                 * @description When the leaf certificate becomes valid; absent if that cannot be read.
+                 */
+                notBefore?: string;
+                /**
+                 * Format: date-time
                  * @description When the leaf certificate expires; absent if that cannot be read.
                  */
                 notAfter?: string;
@@ -5051,6 +5073,8 @@ export interface components {
                 protocol?: "TCP" | "UDP";
                 /** @description address:port of the endpoint, with scope Endpoint. */
                 endpoint?: string;
+                /** @description Name of the endpoint's server, if it has one. */
+                server?: string;
             };
             /** @description Its state and its statistics. */
             status?: {
@@ -5065,6 +5089,10 @@ export interface components {
                     reason?: string;
                     /** @description The cause and the remedy. */
                     message?: string;
+                    /** @description The cause alone. */
+                    cause?: string;
+                    /** @description The remedy alone. */
+                    remedy?: string;
                     /**
                      * Format: int64
                      * @description The revision whose confirmation dismisses the problem.
@@ -5472,6 +5500,8 @@ export interface components {
                 client?: string;
                 /** @description address:port of the last endpoint that was tried; absent if there was none. */
                 endpoint?: string;
+                /** @description Name of the endpoint's server, if it has one. */
+                server?: string;
                 /** @description Server name in the ClientHello. */
                 sni?: string;
             };
@@ -5920,7 +5950,7 @@ export interface components {
                 ports?: number[];
                 /** @description TCP, UDP or TLS; it cannot change. Default: TCP, or TLS with `hostnames`. */
                 protocol?: string;
-                /** @description The servers as `HOST:PORT`, or as `HOST` for the ports of the service; required for a new service. */
+                /** @description The servers as `HOST:PORT`, or as `HOST` for the ports of the service; required for a new service. `NAME=` before one names its server. */
                 endpoints?: string[];
                 /** @description Endpoints to add, while the others stay. Only in a request. */
                 addEndpoints?: string[];
@@ -5934,7 +5964,7 @@ export interface components {
                 standby?: string[];
                 /** @description Sends all connections to one healthy endpoint, and never to two at once. */
                 singleWriter?: boolean;
-                /** @description The server names of a TLS service, which lets services share a port. */
+                /** @description The server names of a TLS service, which lets services share a port. `*` takes the names that no other service has, and the clients without one. */
                 hostnames?: string[];
                 /** @description Terminates TLS with a certificate that is ordered by ACME. */
                 acme?: boolean;
@@ -5967,8 +5997,766 @@ export interface components {
                 affinityGroup?: string;
                 /** @description Closes sessions that have had no data for this long. Default: 1h, or 60s for UDP. */
                 idleTimeout?: string;
+                /** @description Sends each server the client's address in a PROXY protocol header: V1 or V2. */
+                proxyProtocol?: string;
+                /** @description Terminates TLS with the certificate in this Secret. */
+                certificate?: string;
+                /** @description Answers each HTTP request with 308 and the same host, path and query over HTTPS. Such a service has no endpoints. */
+                redirectToHTTPS?: boolean;
+                /** @description Any other setting of a ClientTrafficPolicy. An update merges it into the stored ones. */
+                clientPolicy?: {
+                    /** @description Whether less specific policies supply the settings that this one lacks. Default true. */
+                    inherit?: boolean;
+                    /** @description Timeouts toward clients. */
+                    timeout?: {
+                        /** @description TCP and TLS sessions. */
+                        tcp?: {
+                            /** @description Closes a session that has had no data in either direction for this long. Default 1h. */
+                            idleTimeout?: string;
+                            /** @description How long sent bytes may stay unacknowledged (`TCP_USER_TIMEOUT`, RFC 5482). Default: the kernel's. */
+                            userTimeout?: string;
+                        };
+                        /** @description Listeners of protocol TLS. */
+                        tls?: {
+                            /** @description Timeout for the complete ClientHello, and in Terminate mode for the whole handshake. Default 15s. */
+                            handshakeTimeout?: string;
+                        };
+                    };
+                    /** @description Source address ACL; absent allows every client. */
+                    authorization?: {
+                        /**
+                         * @description Action for an address that matches no rule.
+                         * @enum {string}
+                         */
+                        defaultAction?: "Allow" | "Deny";
+                        /** @description Rules by client CIDR. The longest matching prefix wins; at most 100 000 CIDRs in all rules together. */
+                        rules?: {
+                            /** @description Descriptive name of the rule. */
+                            name?: string;
+                            /**
+                             * @description Whether matching clients are allowed or denied.
+                             * @enum {string}
+                             */
+                            action?: "Allow" | "Deny";
+                            /** @description The clients that the rule matches. */
+                            principal?: {
+                                /** @description Client CIDRs or single addresses. IPv4-mapped IPv6 addresses count as IPv4. */
+                                clientCIDRs?: string[];
+                            };
+                        }[];
+                    };
+                    /** @description The address prefixes that identify one client for the limits. */
+                    client?: {
+                        /**
+                         * Format: int64
+                         * @description Prefix length that identifies an IPv4 client.
+                         */
+                        ipv4PrefixLength?: number;
+                        /**
+                         * Format: int64
+                         * @description Prefix length that identifies an IPv6 client. The default, 64, is the usual allocation of one household or host.
+                         */
+                        ipv6PrefixLength?: number;
+                    };
+                    /**
+                     * @description How a client is refused.
+                     * @enum {string}
+                     */
+                    refusalAction?: "Reset" | "Drop";
+                    /** @description Makes a TCP listener without a route answer each HTTP request with 308 and the same host, path and query over HTTPS. */
+                    redirectToHTTPS?: boolean;
+                    /** @description Connection and rate limits. */
+                    connection?: {
+                        /** @description Limits on concurrent connections. */
+                        connectionLimit?: {
+                            /**
+                             * Format: int64
+                             * @description Maximum connections per listener. Default: unlimited.
+                             */
+                            value?: number;
+                            /**
+                             * Format: int64
+                             * @description Maximum connections per client and listener. Default: unlimited.
+                             */
+                            perClient?: number;
+                            /**
+                             * Format: int64
+                             * @description Maximum connections per route, across all listeners. Default: unlimited.
+                             */
+                            perRoute?: number;
+                            /**
+                             * @description Whether `value`, `perClient` and `perRoute` apply to each node or to the whole cluster. Default: Node.
+                             * @enum {string}
+                             */
+                            scope?: "Node" | "Cluster";
+                            /** @description Closes a session this long after it was accepted, even if it is active. Default: never. */
+                            maxConnectionDuration?: string;
+                        };
+                        /** @description Rate limits on new connections and new UDP flows. */
+                        rateLimit?: {
+                            /** @description Rate limit per listener. Default: unlimited. */
+                            listener?: {
+                                /**
+                                 * Format: int64
+                                 * @description New connections allowed per `unit`.
+                                 */
+                                connections?: number;
+                                /**
+                                 * @description Time unit of the rate.
+                                 * @enum {string}
+                                 */
+                                unit?: "Second" | "Minute" | "Hour";
+                                /**
+                                 * Format: int64
+                                 * @description Size of the token bucket. Default: `connections`.
+                                 */
+                                burst?: number;
+                            };
+                            /** @description Rate limit per client and listener. Default: unlimited. */
+                            client?: {
+                                /**
+                                 * Format: int64
+                                 * @description New connections allowed per `unit`.
+                                 */
+                                connections?: number;
+                                /**
+                                 * @description Time unit of the rate.
+                                 * @enum {string}
+                                 */
+                                unit?: "Second" | "Minute" | "Hour";
+                                /**
+                                 * Format: int64
+                                 * @description Size of the token bucket. Default: `connections`.
+                                 */
+                                burst?: number;
+                            };
+                            /**
+                             * @description Whether `listener` and `client` apply to each node or to the whole cluster. Default: Node.
+                             * @enum {string}
+                             */
+                            scope?: "Node" | "Cluster";
+                        };
+                        /** @description Limits on TCP and TLS connections at which further clients wait, instead of being refused. */
+                        acceptLimits?: {
+                            /** @description The listeners of a namespace that use the same name count their connections together. */
+                            name?: string;
+                            /**
+                             * Format: int64
+                             * @description Maximum open connections. Default: unlimited.
+                             */
+                            connections?: number;
+                            /**
+                             * Format: int64
+                             * @description Maximum new connections per second. Default: unlimited.
+                             */
+                            connectionsPerSecond?: number;
+                        }[];
+                    };
+                    /** @description TCP keepalive toward clients; absent means off. */
+                    tcpKeepalive?: {
+                        /**
+                         * Format: int64
+                         * @description Unanswered probes after which the connection is dropped. Default: the kernel's, 9.
+                         */
+                        probes?: number;
+                        /** @description Idle time before the first probe, in whole seconds. Default: the kernel's, 2h. */
+                        idleTime?: string;
+                        /** @description Time between probes, in whole seconds. Default: the kernel's, 75s. */
+                        interval?: string;
+                    };
+                    /** @description UDP flow and rate limits. */
+                    udp?: {
+                        /**
+                         * Format: int64
+                         * @description Maximum flows per listener, on each node.
+                         */
+                        maxFlows?: number;
+                        /**
+                         * Format: int64
+                         * @description Maximum flows per client (see `client`) and listener, on each node.
+                         */
+                        maxFlowsPerClient?: number;
+                        /** @description Datagram rate limit per client. */
+                        rateLimit?: {
+                            /**
+                             * Format: int64
+                             * @description Datagrams per second. Default: unlimited.
+                             */
+                            packetsPerSecond?: number;
+                            /**
+                             * Format: int64
+                             * @description Payload bytes per second; at least one datagram of the maximum size. Default: unlimited.
+                             */
+                            bytesPerSecond?: number;
+                        };
+                        /** @description Protection against reflection and amplification attacks. Default: off. */
+                        amplification?: {
+                            /**
+                             * Format: int64
+                             * @description Maximum reply bytes for each byte received.
+                             */
+                            ratio?: number;
+                            /**
+                             * Format: int64
+                             * @description Number of exchanges after which the limit is lifted from a flow. An exchange is a client datagram that follows a reply. An attacker who spoofs an address can keep sending without seeing replies, so use this only with endpoints that validate the client's address before they send large replies, as QUIC does. Default 0: never.
+                             */
+                            provedAfterExchanges?: number;
+                        };
+                    };
+                    /** @description PROXY protocol from load balancers in front of the listener; absent means off. */
+                    proxyProtocol?: {
+                        /** @description Whether connections without a header are also accepted. Connections from untrusted sources are then accepted too, and any header that they send is forwarded as ordinary data. Default false: they are closed. */
+                        optional?: boolean;
+                        /** @description Sources that may send a PROXY header: addresses such as 10.0.0.7 and CIDRs such as 10.0.0.0/8. */
+                        trustedCIDRs?: string[];
+                        /** @description Whether other sources are served too. Their header is read and discarded, so they keep their own address, as with nginx's `set_real_ip_from`. Default false. */
+                        ignoreUntrusted?: boolean;
+                        /** @description Timeout for the complete header, counted from accept. Default 5s. */
+                        timeout?: string;
+                        /**
+                         * Format: int64
+                         * @description Maximum header size in bytes. Default 1024.
+                         */
+                        maxHeaderBytes?: number;
+                    };
+                    /** @description Client certificate authentication (mTLS) where TLS is terminated; absent means that no certificate is requested. */
+                    clientCertificate?: {
+                        /** @description Whether clients without a certificate are also served; an invalid certificate is always refused. Default false. */
+                        optional?: boolean;
+                        /** @description Trusted CAs: ConfigMaps or Secrets with the key `ca.crt`; one in another namespace needs a ReferenceGrant. */
+                        caCertificateRefs?: {
+                            /** @description Group of the referent; empty for the core group. */
+                            group?: string;
+                            /** @description Kind of the referent. */
+                            kind?: string;
+                            /** @description Name of the referent. */
+                            name?: string;
+                            /** @description Namespace of the referent; absent means that of the referring object. */
+                            namespace?: string;
+                        }[];
+                        /** @description Certificate revocation lists: ConfigMaps with the key `ca.crl`, holding PEM CRLs signed by these CAs. A CA without a CRL has revoked nothing. */
+                        crlRefs?: {
+                            /** @description Group of the referent; empty for the core group. */
+                            group?: string;
+                            /** @description Kind of the referent. */
+                            kind?: string;
+                            /** @description Name of the referent. */
+                            name?: string;
+                            /** @description Namespace of the referent; absent means that of the referring object. */
+                            namespace?: string;
+                        }[];
+                    };
+                    /** @description The TLS handshake of listeners of protocol TLS. */
+                    tls?: {
+                        /** @description Application protocols (ALPN) in mode Terminate, the preferred one first, such as `h2` or `postgresql`. A client that offers none of them is served without ALPN. Default: none. */
+                        alpnProtocols?: string[];
+                        /**
+                         * @description The protocol whose clients may ask for TLS in plaintext before their ClientHello. Default: none.
+                         * @enum {string}
+                         */
+                        startTLS?: "PostgreSQL";
+                        /** @description In mode Passthrough, clients that send something other than a ClientHello, or no whole one within the handshake timeout, take the route of this server name. Default: they are refused. */
+                        plaintextHostname?: string;
+                        /**
+                         * @description The lowest version in mode Terminate. Default: TLSv1.2.
+                         * @enum {string}
+                         */
+                        minVersion?: "TLSv1.2" | "TLSv1.3";
+                        /**
+                         * @description The highest version in mode Terminate. Default: TLSv1.3.
+                         * @enum {string}
+                         */
+                        maxVersion?: "TLSv1.2" | "TLSv1.3";
+                        /** @description The allowed cipher suites in mode Terminate, by OpenSSL's names, such as `ECDHE-RSA-AES256-GCM-SHA384` or `TLS_AES_256_GCM_SHA384`. A version of which none is listed keeps all of its own: AES-GCM and ChaCha20-Poly1305, with ECDHE. */
+                        ciphers?: string[];
+                        /** @description The allowed key exchange groups in mode Terminate. Default: `P-256`, `P-384`, `X25519` and `X25519MLKEM768`. */
+                        ecdhCurves?: string[];
+                    };
+                    /** @description Extends each targeted TCP or UDP listener to a range of ports; every target needs a `sectionName`. */
+                    portRange?: {
+                        /**
+                         * Format: int64
+                         * @description The first port, which must be the listener's `port`.
+                         */
+                        start?: number;
+                        /**
+                         * Format: int64
+                         * @description The last port. A range has at most 1000 ports, or 32768 if its route is forwarded in the kernel.
+                         */
+                        end?: number;
+                    };
+                };
+                /** @description Any other setting of a BackendTrafficPolicy. An update merges it into the stored ones. */
+                backendPolicy?: {
+                    /** @description Whether less specific policies supply the settings that this one lacks. Default true. */
+                    inherit?: boolean;
+                    /** @description Timeouts toward endpoints. */
+                    timeout?: {
+                        /** @description TCP and TLS sessions. */
+                        tcp?: {
+                            /** @description Timeout for connecting to one endpoint, including the TLS handshake with a BackendTLSPolicy. */
+                            connectTimeout?: string;
+                            /** @description For how long a connection that the last endpoint refuses is tried again, about once a second. From 1s to 1m. Default: not at all. */
+                            retryTimeout?: string;
+                            /** @description Timeout for the endpoint's first byte, counted from the first byte sent to it. Default: none. */
+                            firstByteTimeout?: string;
+                            /** @description Closes a session that has had no data in either direction for this long. Default: the listener's. */
+                            idleTimeout?: string;
+                            /** @description Closes a session whose queued data for one side has made no progress for this long. Default: off. */
+                            writeStallTimeout?: string;
+                            /** @description Once the endpoint has sent its FIN, closes the session after this long without data from the client; `0s` closes it at once. Default: `idleTimeout`. */
+                            clientFinTimeout?: string;
+                            /** @description Once the client has sent its FIN, closes the session after this long without data from the endpoint; `0s` closes it at once. Default: `idleTimeout`. */
+                            endpointFinTimeout?: string;
+                            /** @description How long sent bytes may stay unacknowledged (`TCP_USER_TIMEOUT`, RFC 5482). Default: the kernel's. */
+                            userTimeout?: string;
+                        };
+                    };
+                    /** @description TCP keepalive toward endpoints; absent means off. */
+                    tcpKeepalive?: {
+                        /**
+                         * Format: int64
+                         * @description Unanswered probes after which the connection is dropped. Default: the kernel's, 9.
+                         */
+                        probes?: number;
+                        /** @description Idle time before the first probe, in whole seconds. Default: the kernel's, 2h. */
+                        idleTime?: string;
+                        /** @description Time between probes, in whole seconds. Default: the kernel's, 75s. */
+                        interval?: string;
+                    };
+                    /** @description Lifetime of UDP flows. */
+                    udp?: {
+                        /** @description Closes a flow that has had no datagram in either direction for this long. Default 60s. */
+                        idleTimeout?: string;
+                        /**
+                         * @description Whether replies are expected.
+                         * @enum {string}
+                         */
+                        mode?: "TwoWay" | "OneWay";
+                        /**
+                         * Format: int64
+                         * @description The flow ends after this many replies (DNS: 1). Default: not limited.
+                         */
+                        expectedReplies?: number;
+                        /**
+                         * @description Whether an endpoint is selected for each flow or for each datagram.
+                         * @enum {string}
+                         */
+                        balancing?: "PerFlow" | "PerDatagram";
+                    };
+                    /** @description The load-balancing algorithm. Default: Maglev. */
+                    loadBalancer?: {
+                        /**
+                         * @description The algorithm; all of them are weighted.
+                         * @enum {string}
+                         */
+                        type?: "Maglev" | "LeastConnections" | "RoundRobin";
+                        /**
+                         * @description Whether LeastConnections counts the sessions of the accepting node or of the whole cluster. Default: Node.
+                         * @enum {string}
+                         */
+                        scope?: "Node" | "Cluster";
+                    };
+                    /** @description Session affinity. */
+                    affinity?: {
+                        /**
+                         * @description The affinity key.
+                         * @enum {string}
+                         */
+                        type?: "FiveTuple" | "ClientIP" | "QUIC";
+                        /** @description Prefix lengths and timeout of client-IP affinity; only with type ClientIP. */
+                        clientIP?: {
+                            /**
+                             * Format: int64
+                             * @description Prefix length that identifies an IPv4 client. With 0, all IPv4 clients stay on one endpoint.
+                             */
+                            ipv4PrefixLength?: number;
+                            /**
+                             * Format: int64
+                             * @description Prefix length that identifies an IPv6 client. The default, 64, is the usual allocation of one household or host.
+                             */
+                            ipv6PrefixLength?: number;
+                            /** @description How long a client keeps its endpoint after its last session has ended. Default 3h. */
+                            timeout?: string;
+                            /** @description Name of an affinity group. Routes whose policies in this namespace name the same group keep a client on one server (IP address) across their ports and protocols. Default: each listener port and protocol has its own affinity. */
+                            group?: string;
+                        };
+                        /**
+                         * @description Which affinity entries are replicated to all nodes; Always only with type ClientIP.
+                         * @enum {string}
+                         */
+                        replication?: "OnChange" | "Always";
+                        /** @description The format of the endpoints' connection IDs; only with type QUIC. */
+                        quic?: {
+                            /**
+                             * Format: int64
+                             * @description Bytes of the unencrypted QUIC-LB server ID that follows the first byte of each connection ID. With it, connections survive deliberate migration. Default: connection IDs are opaque.
+                             */
+                            serverIDLength?: number;
+                        };
+                    };
+                    /** @description Health checks of the endpoints; if absent, those of the Backend apply. */
+                    healthCheck?: {
+                        /** @description Active health checks: every node probes every endpoint. Absent means off. */
+                        active?: {
+                            /**
+                             * @description Type of the probe.
+                             * @enum {string}
+                             */
+                            type?: "TCP" | "HTTP" | "UDP" | "DNS" | "PostgreSQL" | "Redis" | "MQTT" | "SMTP" | "TLS" | "MySQL" | "GRPC" | "QUIC" | "Galera" | "NTP";
+                            /** @description Interval between probes while the endpoint's state is stable. Default 2s, or 500ms for a TCP probe that only connects. */
+                            interval?: string;
+                            /** @description Interval between probes while the endpoint's state is unknown or changing. Default: a fifth of the interval. */
+                            retryInterval?: string;
+                            /** @description Interval between probes while the endpoint is down. Default: the interval. */
+                            unhealthyInterval?: string;
+                            /**
+                             * @description The state of a new endpoint until a majority of nodes has probed it.
+                             * @enum {string}
+                             */
+                            initialState?: "Up" | "Down";
+                            /**
+                             * @description The PROXY header that probes send. Default: that of sessions, and none if the probe has another address or port.
+                             * @enum {string}
+                             */
+                            proxyProtocol?: "None" | "V1" | "V2";
+                            /** @description Timeout of a probe. Default: 2s, or the interval if that is longer. */
+                            timeout?: string;
+                            /** @description Timeout for a probe's TCP connect. If set, `timeout` starts once the probe is connected. */
+                            connectTimeout?: string;
+                            /**
+                             * Format: int64
+                             * @description Consecutive failed probes after which a node considers the endpoint down. Default 3.
+                             */
+                            unhealthyThreshold?: number;
+                            /**
+                             * Format: int64
+                             * @description Consecutive successful probes after which it is up again. Default 2.
+                             */
+                            healthyThreshold?: number;
+                            /** @description Another address or port to probe instead of the endpoint's. */
+                            overrides?: {
+                                /**
+                                 * Format: int64
+                                 * @description Port of every probe; default: the endpoint's.
+                                 */
+                                port?: number;
+                                /** @description Address of every probe; default: the endpoint's. */
+                                ip?: string;
+                            };
+                            /** @description The login of type PostgreSQL, MySQL, Galera or Redis. Default: the user `guideway` without a password. */
+                            secretRef?: {
+                                /** @description Name of a Secret of type `guideway.dev/health-check` in the same namespace, with the keys `username`, `password` and optionally `database`. */
+                                name?: string;
+                            };
+                            /**
+                             * @description The servers that pass type PostgreSQL, MySQL or Redis. Default: Primary for a single writer that no quorum elects, and otherwise Any.
+                             * @enum {string}
+                             */
+                            role?: "Any" | "Primary" | "Replica";
+                            /** @description Settings for type HTTP. */
+                            http?: {
+                                /** @description Request path, such as `/primary`. Default `/`. */
+                                path?: string;
+                                /** @description Request method. Default GET. */
+                                method?: string;
+                                /** @description The `Host` header. Default: the probed address. */
+                                hostname?: string;
+                                /** @description Status codes that count as healthy. Default: 200, unless there are `expectedStatusRanges`. */
+                                expectedStatuses?: number[];
+                                /** @description Payload that the first 64 KiB of the response body must contain. Default: none. */
+                                expectedResponse?: {
+                                    /**
+                                     * @description Encoding of the payload.
+                                     * @enum {string}
+                                     */
+                                    type?: "Text" | "Binary";
+                                    /** @description The payload, with type Text. */
+                                    text?: string;
+                                    /** @description The payload in base64, with type Binary. */
+                                    binary?: string;
+                                };
+                                /** @description Ranges of further status codes that count as healthy. */
+                                expectedStatusRanges?: {
+                                    /**
+                                     * Format: int64
+                                     * @description The lowest code.
+                                     */
+                                    min?: number;
+                                    /**
+                                     * Format: int64
+                                     * @description The highest code.
+                                     */
+                                    max?: number;
+                                }[];
+                                /** @description Conditions that the first 64 KiB of the response body must all meet. */
+                                expect?: {
+                                    /** @description Text that the response must contain. */
+                                    text?: string;
+                                    /** @description Bytes that the response must contain, in base64. */
+                                    binary?: string;
+                                    /** @description A regular expression that must match part of the response; without look-around and backreferences. */
+                                    regex?: string;
+                                    /** @description Makes a match fail the probe. */
+                                    invert?: boolean;
+                                }[];
+                                /** @description The MD5 digest of the whole response body, in hexadecimal. The response must fit into 64 KiB. Default: none. */
+                                expectedMD5?: string;
+                                /** @description Further request headers. `User-Agent` and `Accept` replace the probe's own. */
+                                headers?: {
+                                    /** @description Name of the header. */
+                                    name?: string;
+                                    /** @description Its value; either this or `secretKeyRef`. */
+                                    value?: string;
+                                    /** @description Takes the value from a Secret, without surrounding white space. */
+                                    secretKeyRef?: {
+                                        /** @description Name of the Secret. */
+                                        name?: string;
+                                        /** @description Key of the value. */
+                                        key?: string;
+                                    };
+                                }[];
+                                /** @description The request body. Default: none. */
+                                body?: {
+                                    /** @description The bytes as text. */
+                                    text?: string;
+                                    /** @description The bytes in base64. */
+                                    binary?: string;
+                                    /** @description Takes the bytes from a Secret. */
+                                    secretKeyRef?: {
+                                        /** @description Name of the Secret. */
+                                        name?: string;
+                                        /** @description Key of the value. */
+                                        key?: string;
+                                    };
+                                };
+                            };
+                            /** @description Settings for type TCP; absent means that a successful connect is enough. */
+                            tcp?: {
+                                /** @description Payload to send after connecting. Default: none. */
+                                send?: {
+                                    /**
+                                     * @description Encoding of the payload.
+                                     * @enum {string}
+                                     */
+                                    type?: "Text" | "Binary";
+                                    /** @description The payload, with type Text. */
+                                    text?: string;
+                                    /** @description The payload in base64, with type Binary. */
+                                    binary?: string;
+                                };
+                                /** @description Payload that the first 64 KiB of the response must contain. Default: none. */
+                                receive?: {
+                                    /**
+                                     * @description Encoding of the payload.
+                                     * @enum {string}
+                                     */
+                                    type?: "Text" | "Binary";
+                                    /** @description The payload, with type Text. */
+                                    text?: string;
+                                    /** @description The payload in base64, with type Binary. */
+                                    binary?: string;
+                                };
+                                /** @description A sequence of steps, in place of `send` and `receive`. */
+                                steps?: {
+                                    /** @description Closes the previous connection and opens another. Implied before a first step of another kind. */
+                                    connect?: {
+                                        /**
+                                         * Format: int64
+                                         * @description Port. Default: the probed port.
+                                         */
+                                        port?: number;
+                                        /** @description Whether to use TLS. Default: whether the check has `tls`. */
+                                        tls?: boolean;
+                                    };
+                                    /** @description Discards the response so far, and sends. Consecutive sends are written together. */
+                                    send?: {
+                                        /** @description The bytes as text. */
+                                        text?: string;
+                                        /** @description The bytes in base64. */
+                                        binary?: string;
+                                        /** @description Takes the bytes from a Secret. */
+                                        secretKeyRef?: {
+                                            /** @description Name of the Secret. */
+                                            name?: string;
+                                            /** @description Key of the value. */
+                                            key?: string;
+                                        };
+                                    };
+                                    /** @description Waits until the response matches. With `invert`, tests what has arrived, which is at least one byte. */
+                                    expect?: {
+                                        /** @description Text that the response must contain. */
+                                        text?: string;
+                                        /** @description Bytes that the response must contain, in base64. */
+                                        binary?: string;
+                                        /** @description A regular expression that must match part of the response; without look-around and backreferences. */
+                                        regex?: string;
+                                        /** @description Makes a match fail the probe. */
+                                        invert?: boolean;
+                                    };
+                                }[];
+                            };
+                            /** @description Settings for type UDP. */
+                            udp?: {
+                                /** @description Payload to send. */
+                                send?: {
+                                    /**
+                                     * @description Encoding of the payload.
+                                     * @enum {string}
+                                     */
+                                    type?: "Text" | "Binary";
+                                    /** @description The payload, with type Text. */
+                                    text?: string;
+                                    /** @description The payload in base64, with type Binary. */
+                                    binary?: string;
+                                };
+                                /** @description Payload that the reply must contain. Default: any reply passes. */
+                                receive?: {
+                                    /**
+                                     * @description Encoding of the payload.
+                                     * @enum {string}
+                                     */
+                                    type?: "Text" | "Binary";
+                                    /** @description The payload, with type Text. */
+                                    text?: string;
+                                    /** @description The payload in base64, with type Binary. */
+                                    binary?: string;
+                                };
+                            };
+                            /** @description Settings for type TLS. With another type that uses TCP, runs the probe over TLS. Without a CA, any certificate is accepted. */
+                            tls?: {
+                                /** @description Server name to send (SNI). Default: none. */
+                                hostname?: string;
+                                /** @description CA certificates in PEM. One of them must have signed the endpoint's certificate, which must match `hostname`, or without one the address. */
+                                caCertificates?: string;
+                                /** @description `System` to use the node's system trust store instead. */
+                                wellKnownCACertificates?: string;
+                                /** @description The certificate to present if the endpoint asks for one. Default: none. */
+                                clientCertificateRef?: {
+                                    /** @description Name of a Secret of type `kubernetes.io/tls` in the same namespace. */
+                                    name?: string;
+                                };
+                            };
+                            /** @description Settings for type DNS. */
+                            dns?: {
+                                /** @description The name whose SOA record is queried. Default: the root. */
+                                name?: string;
+                            };
+                            /** @description Settings for type GRPC. */
+                            grpc?: {
+                                /** @description The service to ask about. Default: the whole server. */
+                                service?: string;
+                                /** @description The `:authority` header. Default: `tls.hostname`, or else the probed address. */
+                                authority?: string;
+                            };
+                        };
+                        /** @description Passive health checks (outlier detection): each node temporarily ejects an endpoint at which its own sessions fail. Absent means off. */
+                        passive?: {
+                            /**
+                             * Format: int64
+                             * @description Consecutive failures after which the endpoint is ejected. Default 5.
+                             */
+                            consecutiveLocalOriginFailures?: number;
+                            /**
+                             * Format: int64
+                             * @description Percentage of failed attempts within an interval at which the endpoint is ejected; needs at least 20 attempts. Default: off.
+                             */
+                            failurePercentageThreshold?: number;
+                            /** @description Interval over which attempts are counted for `failurePercentageThreshold`. Default 3s. */
+                            interval?: string;
+                            /** @description Duration of the first ejection; it doubles with each ejection that follows soon after. Default 30s. */
+                            baseEjectionTime?: string;
+                            /** @description Maximum duration of an ejection. Default 300s, or `baseEjectionTime` if that is longer. */
+                            maxEjectionTime?: string;
+                            /**
+                             * Format: int64
+                             * @description Maximum percentage of a backendRef's endpoints that may be ejected at once, counting those that the cluster has marked down. Ejection also never leaves fewer than `panicThreshold`. Default 50.
+                             */
+                            maxEjectionPercent?: number;
+                            /** @description Counts only failed connects, as nginx does, and not connections that the endpoint accepts and then resets. Default false. */
+                            ignoreResets?: boolean;
+                        };
+                        /** @description HAProxy's agent check: every node polls an agent for each endpoint's state and weight. Absent means off. */
+                        agent?: {
+                            /**
+                             * Format: int64
+                             * @description Port of the agent.
+                             */
+                            port?: number;
+                            /** @description Address of the agent. Default: the endpoint's. */
+                            ip?: string;
+                            /** @description Interval between polls, and the timeout of each. Default 2s. */
+                            interval?: string;
+                            /** @description Text to send after connecting. Default: none. */
+                            send?: string;
+                        };
+                        /**
+                         * Format: int64
+                         * @description If fewer than this percentage of a backendRef's endpoints are healthy, new sessions go to all of them. Default 0: an unhealthy endpoint is never used.
+                         */
+                        panicThreshold?: number;
+                        /**
+                         * @description What happens to TCP sessions when the cluster marks their endpoint down. UDP flows always move to another endpoint.
+                         * @enum {string}
+                         */
+                        sessionsOnDown?: "Keep" | "Close";
+                        /** @description Ramps up the weight of an endpoint that recovers or is added to others; absent means full weight at once. */
+                        slowStart?: {
+                            /** @description Duration of the ramp: the endpoint starts at a quarter of its weight, and gains another quarter after each third of the window. */
+                            window?: string;
+                        };
+                    };
+                    /** @description PROXY protocol toward endpoints; absent means off. */
+                    proxyProtocol?: {
+                        /**
+                         * @description Protocol version. UDP supports only V2; with V1, datagrams have no header.
+                         * @enum {string}
+                         */
+                        version?: "V1" | "V2";
+                        /**
+                         * @description Which datagrams of a UDP flow have a header. Default: the first, which may get lost.
+                         * @enum {string}
+                         */
+                        udp?: "FirstDatagram" | "EachDatagram";
+                        /** @description Whether V2 headers include a CRC32C checksum. Default false. */
+                        checksum?: boolean;
+                    };
+                    /** @description Connection limits per endpoint; absent means unlimited. */
+                    circuitBreaker?: {
+                        /** @description Limits that apply to each endpoint separately. */
+                        perEndpoint?: {
+                            /**
+                             * Format: int64
+                             * @description Maximum number of TCP and TLS sessions to one endpoint. Default: unlimited.
+                             */
+                            maxConnections?: number;
+                        };
+                        /**
+                         * Format: int64
+                         * @description Maximum number of TCP and TLS sessions queued for one endpoint that is at its connection limit; 0 disables queueing. A session waits up to `timeout.tcp.connectTimeout`, and then tries the next endpoint. Default 1024.
+                         */
+                        maxPendingRequests?: number;
+                        /** @description Closes a connection that is still queued this long after it was accepted. Default: it waits for `connectTimeout` at each endpoint. */
+                        queueTimeout?: string;
+                        /**
+                         * @description Whether `perEndpoint.maxConnections` applies to each node or to the whole cluster. Each node has its own queue. Default: Node.
+                         * @enum {string}
+                         */
+                        scope?: "Node" | "Cluster";
+                    };
+                    /** @description Whether sessions are proxied or forwarded in the kernel. Default: defaultForwardingMode of the IPAddressPool. */
+                    forwarding?: {
+                        /**
+                         * @description The mode of new sessions; existing ones keep theirs. Default Proxy.
+                         * @enum {string}
+                         */
+                        mode?: "Proxy" | "NAT" | "DirectReturn" | "Auto";
+                        /** @description Whether endpoints see the client's address as the source, as they always do with DirectReturn. They must route their replies through the nodes; `guideway endpoint-config` prints the rule. */
+                        preserveClientAddress?: boolean;
+                    };
+                };
                 /** @description Fields that return to their defaults before the others apply. Only in a request. */
-                reset?: ("standby" | "addresses" | "allow" | "check" | "checkInterval" | "checkSecret" | "closeOnDown" | "forwarding" | "preserveClientAddress" | "quic" | "acme" | "issuer" | "singleWriter" | "weights" | "affinity" | "affinityGroup" | "idleTimeout")[];
+                reset?: ("standby" | "addresses" | "allow" | "check" | "checkInterval" | "checkSecret" | "closeOnDown" | "forwarding" | "preserveClientAddress" | "quic" | "acme" | "issuer" | "singleWriter" | "weights" | "affinity" | "affinityGroup" | "idleTimeout" | "proxyProtocol" | "certificate" | "clientPolicy" | "backendPolicy")[];
             };
             /** @description Where it serves, and the result of a write. */
             status?: {
@@ -6100,6 +6888,99 @@ export interface components {
              * @description The revision whose confirmation dismisses it.
              */
             revision?: number;
+        };
+        /** @description The endpoints of one namespace that have the same `server` name, or else the same host name or IP address. */
+        "dev.guideway.v1alpha1.Server": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /** @description Standard object metadata. */
+            metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
+            /** @description Its endpoints. */
+            spec?: {
+                /** @description Each address and port once. */
+                endpoints?: {
+                    /** @description address:port. */
+                    address?: string;
+                    /** @description namespace/name of each route that uses it. */
+                    routes?: string[];
+                    /** @description Whether it fails the health check of one of them. */
+                    down?: boolean;
+                }[];
+            };
+            /** @description Its health, sessions and drain. */
+            status?: {
+                /**
+                 * @description Up; Degraded if some endpoints fail their health checks; Down if all do.
+                 * @enum {string}
+                 */
+                health?: "Up" | "Degraded" | "Down";
+                /**
+                 * Format: int64
+                 * @description Open sessions on the nodes that responded. Absent in the responses of the subresource drain.
+                 */
+                sessions?: number;
+                /** @description Its drain; absent if it has none. */
+                drain?: {
+                    /** @description Names of the Drains. */
+                    names?: string[];
+                    /**
+                     * @description Drained once none has a session left.
+                     * @enum {string}
+                     */
+                    phase?: "Draining" | "Closing" | "Drained" | "Kept";
+                    /**
+                     * Format: int64
+                     * @description The remaining sessions; absent before the first count.
+                     */
+                    remaining?: number;
+                    /**
+                     * Format: date-time
+                     * @description When it is expected to end.
+                     */
+                    estimatedEnd?: string;
+                    /** @description The options of the first. */
+                    options?: {
+                        /** @description How long to wait for sessions to end. It closes nothing unless `atDeadline` is `Close`. */
+                        deadline?: string;
+                        /**
+                         * @description What happens to the remaining sessions at the deadline. Default: Keep.
+                         * @enum {string}
+                         */
+                        atDeadline?: "Keep" | "Close";
+                        /** @description Closes a TCP session once the server has answered and nothing has passed for this long. */
+                        closeIdleAfter?: string;
+                        /**
+                         * @description What happens to the clients that affinity ties to the server. Default: Move.
+                         * @enum {string}
+                         */
+                        affinity?: "Move" | "Keep";
+                        /** @description The rate at which sessions are closed. */
+                        pace?: {
+                            /**
+                             * Format: int64
+                             * @description Sessions closed per second across the cluster; shared by the nodes that still have sessions.
+                             */
+                            sessionsPerSecond?: number;
+                            /**
+                             * Format: int64
+                             * @description Random jitter of each close, in percent of the interval between two closes.
+                             */
+                            jitterPercent?: number;
+                        };
+                        /**
+                         * @description What happens to UDP flows. Default: KeepUntilIdle.
+                         * @enum {string}
+                         */
+                        udp?: "KeepUntilIdle" | "Rechoose";
+                        /** @description Drains even the last healthy server of a route. */
+                        force?: boolean;
+                    };
+                };
+                /** @description What a request that was answered with 202 still waits for. */
+                waitingFor?: string;
+            };
         };
         /** @description Takes one step of a planned change of a Backend's writer. Create-only; not stored. */
         "dev.guideway.v1alpha1.Switchover": {

@@ -1,4 +1,5 @@
 // One request to the node that serves the page.
+import { accessOf, isAllowed } from "./access";
 import type { Status } from "./types";
 
 /** The API answered, and not with success. */
@@ -69,7 +70,20 @@ export function unanswered(path: string, cause: unknown): LinkError {
   return new LinkError(path, cause);
 }
 
+/** The last refusal of each path. A poll is not sent again until the user may make it, because the audit log records every refusal. */
+const refusals = new Map<string, Response>();
+
 export async function send(path: string, options: Options = {}): Promise<Response> {
+  const access = options.method ? undefined : accessOf(path, Boolean(options.query?.watch));
+  const refusal = access && refusals.get(path);
+  if (refusal && !(await isAllowed(access))) return refusal.clone();
+  const response = await transmit(path, options);
+  if (access && response.status === 403) refusals.set(path, new Response(await response.clone().text(), { status: 403 }));
+  else if (access) refusals.delete(path);
+  return response;
+}
+
+async function transmit(path: string, options: Options): Promise<Response> {
   const { method = "GET", query, body, text, headers = {}, signal, timeout = DEFAULT_TIMEOUT } = options;
   const parameters = new URLSearchParams();
   for (const [name, value] of Object.entries(query ?? {})) if (value !== undefined) parameters.set(name, String(value));

@@ -1,5 +1,5 @@
-import { describe, expect, it } from "vitest";
-import { collection, path, resourceOf, resources } from "./resources";
+import { afterEach, describe, expect, it, vi } from "vitest";
+import { collection, discover, path, resourceOf, resources } from "./resources";
 
 describe("paths", () => {
   it("have group, version and namespace", () => {
@@ -13,6 +13,16 @@ describe("paths", () => {
     expect(resourceOf({ apiVersion: "gateway.networking.k8s.io/v1alpha2", kind: "TCPRoute" })).toBe(resources.tcpRoute);
     expect(resourceOf({ apiVersion: "v1", kind: "Service" })).toBe(resources.service);
     expect(resourceOf({ apiVersion: "apps/v1", kind: "Deployment" })).toBeUndefined();
-    expect(resourceOf({ apiVersion: "guideway.dev/v1alpha1", kind: "Session" })).toBeUndefined();
+  });
+
+  afterEach(() => vi.unstubAllGlobals());
+
+  it("are those that the API lets one patch", async () => {
+    const served = (kind: string, verbs: string[]) => ({ resource: `${kind.toLowerCase()}s`, responseKind: { kind }, scope: "Cluster", verbs });
+    const versions = [{ version: "v1alpha1", resources: [served("Session", ["list", "delete"]), served("OIDCProvider", ["patch"])] }];
+    vi.stubGlobal("fetch", () => Promise.resolve(Response.json({ items: [{ metadata: { name: "guideway.dev" }, versions }] })));
+    await discover();
+    const found = ["Session", "OIDCProvider"].map((kind) => resourceOf({ apiVersion: "guideway.dev/v1alpha1", kind })?.plural);
+    expect(found).toEqual([undefined, "oidcproviders"]);
   });
 });

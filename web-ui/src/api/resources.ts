@@ -1,4 +1,5 @@
 // Which resources there are for the dashboard, and where.
+import { ask } from "./http";
 import type { Thing } from "./types";
 
 export interface Resource {
@@ -46,6 +47,7 @@ export const resources = {
   exposedService: own("ExposedService", "exposedservices"),
   effectivePolicy: own("EffectivePolicy", "effectivepolicies"),
   problem: own("Problem", "problems"),
+  server: own("Server", "servers"),
   revision: own("Revision", "revisions", false),
   rollback: own("Rollback", "rollbacks", false),
   rolloutReview: own("RolloutReview", "rolloutreviews", false),
@@ -84,9 +86,6 @@ export const resources = {
   clusterRoleBinding: rbac("ClusterRoleBinding", "clusterrolebindings", false),
 } as const satisfies Record<string, Resource>;
 
-/** Kinds that can be applied and deleted. */
-const computed = new Set(["Node", "Session", "SessionGroup", "Pool", "PoolReview", "RouteReview", "ChangeSet", "Revision", "Rollback", "RolloutReview", "Confirmation", "Switchover", "Pin", "Event", "EndpointHealth", "AuditRecord", "ClosedSession", "TrafficStats", "Certificate", "ExposedService", "EffectivePolicy", "Problem"]);
-
 export const apiVersion = (resource: Resource): string =>
   resource.group === "" ? resource.version : `${resource.group}/${resource.version}`;
 
@@ -104,8 +103,27 @@ export function path(resource: Resource, name: string, namespace?: string): stri
   return `${collection(resource, namespace)}/${encodeURIComponent(name)}`;
 }
 
-/** The resource of a manifest; undefined if it is none that is stored here. */
+interface Discovery {
+  items: { metadata?: { name?: string }; versions: { version: string; resources: { resource: string; responseKind: { kind: string }; scope: string; verbs: string[] }[] }[] }[];
+}
+
+/** The kinds that can be applied. Until the API has named them, it is left to refuse the others. */
+let writable: Resource[] = Object.values(resources);
+
+/** Asks the API which kinds can be applied. */
+export async function discover(): Promise<Resource[]> {
+  const headers = { Accept: "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList" };
+  const groups = (await Promise.all(["/api", "/apis"].map((root) => ask<Discovery>(root, { headers })))).flatMap(({ body }) => body.items);
+  writable = groups.flatMap(({ metadata, versions }) =>
+    versions.flatMap(({ version, resources: served }) =>
+      served.filter(({ verbs }) => verbs.includes("patch")).map(({ resource, responseKind, scope }) => ({ kind: responseKind.kind, group: metadata?.name ?? "", version, plural: resource, namespaced: scope === "Namespaced" })),
+    ),
+  );
+  return writable;
+}
+
+/** The resource of a manifest; undefined if it is none that can be applied. */
 export function resourceOf(manifest: Thing): Resource | undefined {
-  const known = Object.values(resources) as Resource[];
-  return known.find((one) => one.kind === manifest.kind && String(manifest.apiVersion ?? "").split("/")[0] === apiVersion(one).split("/")[0] && !computed.has(one.kind));
+  const ofKind = writable.filter((one) => one.kind === manifest.kind);
+  return ofKind.find((one) => apiVersion(one) === manifest.apiVersion) ?? ofKind.find((one) => String(manifest.apiVersion ?? "").split("/")[0] === apiVersion(one).split("/")[0]);
 }

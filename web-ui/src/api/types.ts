@@ -23,6 +23,7 @@ export type FloatingAddress = Schemas["dev.guideway.v1alpha1.FloatingAddress"];
 export type TrafficStats = Schemas["dev.guideway.v1alpha1.TrafficStats"];
 export type ClosedSession = Schemas["dev.guideway.v1alpha1.ClosedSession"];
 export type Certificate = Schemas["dev.guideway.v1alpha1.Certificate"];
+export type Server = Schemas["dev.guideway.v1alpha1.Server"];
 export type Ban = Schemas["dev.guideway.v1alpha1.Ban"];
 export type Drain = Schemas["dev.guideway.v1alpha1.Drain"];
 export type Rebalance = Schemas["dev.guideway.v1alpha1.Rebalance"];

@@ -1,14 +1,17 @@
 // Applying YAML: checked by the server as it is typed, with what would change and what that would do.
 import { useQuery } from "@tanstack/react-query";
 import { useEffect, useMemo, useState } from "react";
+import { ApiError } from "../api/http";
 import { type Resource, resources } from "../api/resources";
 import { Card, Fault, PageHead } from "../parts/basics";
 import { ConfirmWithin } from "../parts/confirm-within";
 import { Preview } from "../parts/preview";
 import { reportWrite } from "../parts/report";
 import { changeDraft, draft, openDraft, sentDraft } from "../state/draft";
-import { EDITOR, PartlyApplied, apply, attempt, openToEdit, parse } from "../state/manifests";
+import { EDITOR, PartlyApplied, apply, attempt, isService, openToEdit, parse } from "../state/manifests";
+import { changeCount } from "../state/notices";
 import { useNamespace } from "../state/objects";
+import { useWritableKinds } from "../state/rights";
 import { replaceQuery, usePlace } from "../state/route";
 import { useStore } from "../state/store";
 import { word } from "../state/shell";
@@ -48,9 +51,11 @@ export function ApplyPage() {
     const timer = setTimeout(() => setSettled(text), SETTLE);
     return () => clearTimeout(timer);
   }, [text]);
-  const { parts, faults } = useMemo(() => parse(settled, namespace), [settled, namespace]);
+  const kinds = useWritableKinds();
+  const changed = useStore(changeCount);
+  const { parts, faults } = useMemo(() => parse(settled, namespace), [settled, namespace, kinds]);
   const tried = useQuery({
-    queryKey: ["try", settled, namespace, round],
+    queryKey: ["try", settled, namespace, round, changed, opened?.follows],
     enabled: parts.length > 0 && faults.length === 0,
     gcTime: 0,
     retry: false,
@@ -74,8 +79,7 @@ export function ApplyPage() {
     setBusy(true);
     setFault(undefined);
     try {
-      const parts = changes.map((one) => one.part);
-      const result = await apply(parts, namespace, opened, { ...EDITOR, confirmWithin });
+      const result = await apply(parts.some(isService) ? parts : changes.map((one) => one.part), namespace, opened, { ...EDITOR, confirmWithin });
       sentDraft(now, result.opened);
       reportWrite(`${changes.map((one) => one.part.key).join(", ")} applied`, result);
     } catch (error) {
@@ -115,6 +119,11 @@ export function ApplyPage() {
             ))}
             {parts.length === 0 && faults.length === 0 && <p className="quiet">Nothing to apply yet.</p>}
             <Fault error={tried.error} what="Dry run failed." />
+            {opened && !opened.follows && tried.error instanceof ApiError && tried.error.code === 409 && (
+              <button type="button" className="button" onClick={() => changeDraft({ opened: { ...opened, follows: true } })}>
+                Compare with the stored object
+              </button>
+            )}
             <Fault error={fault} what={fault instanceof PartlyApplied ? "Apply failed for some objects." : "Apply failed; nothing was changed."} />
             {tried.data && <Preview attempt={tried.data} id={[settled, namespace, round]} onDeleted={forget} />}
             {tried.isFetching && <span className="quiet pulse">Validating…</span>}

@@ -9,7 +9,7 @@ import { useNamespace, useObjects } from "../state/objects";
 import { scope } from "../state/shell";
 import { usePolledList } from "../state/stats";
 
-const TONES: Record<Validity, Tone> = { invalid: "bad", expired: "bad", expiring: "warn", unknown: "warn", valid: "good" };
+const TONES: Record<Validity, Tone> = { invalid: "bad", expired: "bad", "not valid yet": "bad", expiring: "warn", unknown: "warn", valid: "good" };
 
 export function CertificatesPage() {
   const namespace = useNamespace();
@@ -54,7 +54,7 @@ export function CertificatesPage() {
                           </td>
                           <td className="message wide">
                             {status?.notAfter ? (left < 0 ? `${duration(-left)} ago` : `in ${duration(left)}`) : (status?.error ?? "unknown")}
-                            {status?.notAfter && <div className="small quiet">{moment(status.notAfter)}</div>}
+                            {status?.notAfter && <div className="small quiet">{state === "not valid yet" ? `valid from ${moment(status.notBefore)}` : moment(status.notAfter)}</div>}
                           </td>
                           <td className="message" data-label="DNS names">
                             {status?.dnsNames?.join(", ") || "none"}

@@ -8,7 +8,7 @@ import { Badge, Card, Empty, Fault, Loading, PageHead, Segments, Warnings } from
 import { Icon } from "../parts/icon";
 import { Listing } from "../parts/listing";
 import { CLASSES, type ClosedFilter, TEXT_FILTERS, closedSelector } from "../state/closed-filter";
-import { bytes, count, duration, latency, moment } from "../state/format";
+import { bytes, count, duration, latency, moment, withServer } from "../state/format";
 import { useNamespace } from "../state/objects";
 import { replaceQuery, usePlace } from "../state/route";
 import { useListenerLabels } from "../state/services";
@@ -149,7 +149,7 @@ function Row({ session: { spec, status }, labelOf }: { session: ClosedSession; l
         {spec?.sni && <div className="small quiet message">{spec.sni}</div>}
       </td>
       <td data-label="Endpoint">
-        <span className="mono">{spec?.endpoint ?? "none"}</span>
+        <span className="mono">{withServer(spec) ?? "none"}</span>
         {failed.length > 0 && <div className="small quiet">failed at {failed.join(", ")}</div>}
       </td>
       <td className="nowrap" data-label="Node">

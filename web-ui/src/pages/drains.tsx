@@ -18,12 +18,13 @@ import { onObject } from "../state/shell";
 const EXAMPLE = "guideway drain 10.0.0.11:80 --close-after 30m";
 
 export function targetOf(drain: Drain): { kind: string; name: string; filter: string } {
-  const { endpoint, backend, node } = drain.spec?.target ?? {};
+  const { endpoint, backend, server, node } = drain.spec?.target ?? {};
   if (endpoint) {
     const name = socket(endpoint.ip, endpoint.port);
     return { kind: "endpoint", name, filter: `endpoint=${name}` };
   }
   if (backend) return { kind: "Backend", name: `${backend.namespace}/${backend.name}`, filter: "" };
+  if (server) return { kind: "server", name: server.namespace ? `${server.namespace}/${server.name}` : server.name, filter: `endpoint=${server.name}` };
   return { kind: "node", name: node?.name ?? "", filter: `node=${node?.name ?? ""}` };
 }
 
@@ -34,7 +35,7 @@ export function DrainsPage() {
   const drains = useObjects<Drain>(resources.drain);
   return (
     <>
-      <PageHead title="Drains" lead="A drain stops new sessions to an endpoint, a Backend or a node. Existing sessions finish normally or end at the deadline. Delete the Drain to undo it." command="guideway get drains -o wide" />
+      <PageHead title="Drains" lead="A drain stops new sessions to a server, an endpoint, a Backend or a node. Existing sessions finish normally or end at the deadline. Delete the Drain to undo it." command="guideway get drains -o wide" />
       <Fault error={drains.error} what="Failed to watch Drains." />
       {drains.state === "loading" && <Loading what="drains" />}
       {drains.state === "live" && drains.items.length === 0 && (

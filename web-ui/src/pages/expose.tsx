@@ -50,7 +50,7 @@ export function ExposePage() {
     if (write.isError) write.reset();
   };
   const ready = settled === form && tried.isSuccess && tried.data.all.some((one) => one.is !== "same");
-  const hasConflict = tried.error?.message.includes("Apply failed with");
+  const hasConflict = tried.error instanceof ApiError && tried.error.status?.details?.causes?.some(({ reason }) => reason === "FieldManagerConflict");
   return (
     <>
       <PageHead title="Add a service" lead="Creates a Backend, a Gateway and a route in one change. To change a service, enter its name and the settings that change." />
@@ -71,7 +71,7 @@ export function ExposePage() {
         <Card
           title="Dry run"
           actions={
-            <button type="button" className="button primary" disabled={!ready || write.isPending} onClick={() => write.mutate(undefined, { onSuccess: ({ spec }) => go(["services", namespace, name, `${spec?.protocol}Route`]) })}>
+            <button type="button" className="button primary" disabled={!ready || write.isPending} onClick={() => write.mutate(undefined, { onSuccess: ({ spec }) => go(spec?.redirectToHTTPS ? ["gateways"] : ["services", namespace, name, `${spec?.protocol}Route`]) })}>
               {write.isPending ? "Applying…" : "Expose"}
             </button>
           }
@@ -130,16 +130,18 @@ function Fields({ form, invalid, change }: { form: ExposeForm; invalid: ReturnTy
       ))}
     </select>
   );
+  const yaml = (control: Control) => <textarea {...control} rows={2} autoCapitalize="none" spellCheck={false} />;
   return (
     <div className="stack">
       <div className="filters">
         {field("name", "Name", "Required. Names all the objects.")}
         {field("namespace", "Namespace", "Required. It must exist.")}
-        {field("protocol", "Protocol", "TLS services can share a port.", select([["", "default (TCP)"], ["TCP", "TCP"], ["UDP", "UDP"], ["TLS", "TLS passthrough"]]))}
+        {field("protocol", "Protocol", "TLS services can share a port.", select([["", "default (TCP)"], ["TCP", "TCP"], ["UDP", "UDP"], ["TLS", "TLS"]]))}
         {field("ports", "Port", form.protocol === "TLS" ? "Required. Where clients connect." : "Required. One, or several: 500, 4500.")}
       </div>
-      {form.protocol === "TLS" && field("hostnames", "Server names", "Required. SNI hostnames, separated by spaces.")}
-      {field("endpoints", "Endpoints", "Required. One HOST:PORT per line, by IP address or DNS name. A HOST alone gets the service’s ports.", (control) => <textarea {...control} rows={4} autoCapitalize="none" spellCheck={false} />)}
+      {form.protocol === "TLS" && field("hostnames", "Server names", "Required. SNI hostnames, separated by spaces. * takes all others.")}
+      {form.protocol === "TLS" && field("certificate", "Certificate", "A Secret with which to terminate TLS. Default: pass TLS through.")}
+      {field("endpoints", "Endpoints", "Required. One HOST:PORT per line, by IP address or DNS name. A HOST alone gets the service’s ports, and NAME= before it names the server.", (control) => <textarea {...control} rows={4} autoCapitalize="none" spellCheck={false} />)}
       {field("standby", "Standby", "Endpoints that take traffic only while no other answers.")}
       {field("addresses", "Addresses", "IP addresses or names of IPAddressPools. Default: a free address of a pool with autoAssign, or else the nodes’ own.")}
       {field("allow", "Allowed clients", "IP addresses or CIDRs, or “any”. Default: those that the nodes’ firewalls admit.")}
@@ -150,7 +152,11 @@ function Fields({ form, invalid, change }: { form: ExposeForm; invalid: ReturnTy
         {field("affinity", "Affinity", "Keeps a client on one server across all ports, as IPsec and RADIUS need.", select([["", "none"], ["ClientIP", "client address"]]))}
         {form.affinity && field("affinityGroup", "Affinity group", "Extends it to the namespace’s services that name this group.")}
         {field("idleTimeout", "Idle timeout", `Closes a session that has had no data for this long. Default: ${form.protocol === "UDP" ? "60s" : "1h"}.`)}
+        {field("proxyProtocol", "PROXY protocol", "Tells the servers the client’s address.", select([["", "none"], ["V1", "V1"], ["V2", "V2"]]))}
+        {field("redirectToHTTPS", "Redirect to HTTPS", "For port 80. Such a service has no endpoints.", select([["", "no"], ["yes", "yes"]]))}
       </div>
+      {field("clientPolicy", "Other client settings", "YAML, as in a ClientTrafficPolicy.", yaml)}
+      {field("backendPolicy", "Other backend settings", "YAML, as in a BackendTrafficPolicy: loadBalancer: {type: LeastConnections}", yaml)}
     </div>
   );
 }

@@ -55,7 +55,7 @@ export function HealthPage() {
         </section>
       )}
       {all.length > 0 && (
-        <Card title={`${counted(all.length, "checked endpoint")}, ${down.length === 0 ? "all up" : `${down.length} down`}`} flush>
+        <Card title={`${counted(all.length, "checked endpoint")}, ${down.length === 0 ? "none down" : `${down.length} down`}`} flush>
           {found.length === 0 ? (
             <Empty title="No failing endpoints">Every endpoint is up on every node.</Empty>
           ) : (
@@ -130,9 +130,13 @@ function EndpointRow({ health, open, onOpen }: { health: EndpointHealth; open: b
       <td className="hide-phone">{against.length === 0 ? <span className="quiet">none</span> : `${against.map((node) => node.name).join(", ")} (${against.length} of ${votes})`}</td>
       <td className="wraps">{status?.reason ?? against[0]?.reason ?? <span className="quiet">–</span>}</td>
       <td className="nowrap hide-phone">{moment(status?.since)}</td>
-      <td className="small nowrap hide-phone" title={`Target ${check?.target}; down after ${check?.unhealthyThreshold} failed probes, up after ${check?.healthyThreshold} successful probes`}>
-        {check?.type} every {check?.intervalMs} ms
-      </td>
+      {check?.type === "Passive" ? (
+        <td className="small nowrap hide-phone">Passive</td>
+      ) : (
+        <td className="small nowrap hide-phone" title={`Target ${check?.target}; down after ${check?.unhealthyThreshold} failed probes, up after ${check?.healthyThreshold} successful probes`}>
+          {check?.type} every {check?.intervalMs} ms
+        </td>
+      )}
       <td className="num">
         <button type="button" className="button tiny" aria-expanded={open} onClick={onOpen} aria-label={`Nodes that check ${spec?.endpoint}`}>
           Nodes

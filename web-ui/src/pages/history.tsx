@@ -9,10 +9,11 @@ import { Badge, Card, Empty, Fault, Loading, PageHead, Warnings } from "../parts
 import { ActionDialog, Dialog } from "../parts/dialog";
 import { DIFFS_PER_PAGE, Difference } from "../parts/difference";
 import { Listing } from "../parts/listing";
+import { askToUndo } from "../parts/revision-actions";
 import { diff } from "../state/diff";
 import { counted, moment } from "../state/format";
-import { useNamespace } from "../state/objects";
-import { useMayRevert } from "../state/rights";
+import { markRolledBack } from "../state/notices";
+import { useMay, useMayRevert } from "../state/rights";
 
 const PAGE = 50;
 const REFRESH_EVERY = 5_000;
@@ -29,7 +30,6 @@ export function HistoryPage() {
   const [shown, setShown] = useState<number>();
   /** The open rollback dialog; without `to` it undoes the last change. */
   const [rollback, setRollback] = useState<{ to?: number }>();
-  const mayRevert = useMayRevert(useNamespace());
   const found = useInfiniteQuery({
     queryKey: ["revisions"],
     initialPageParam: undefined as string | undefined,
@@ -41,12 +41,15 @@ export function HistoryPage() {
     refetchInterval: REFRESH_EVERY,
   });
   const revisions = found.data?.pages.flatMap((page) => page.items) ?? [];
-  const mayRestore = (index: number) => index > 0 && mayRevert(revisions.slice(0, index));
+  const mayRevert = useMayRevert(revisions);
+  // A rollback is of the whole cluster, and a user of one namespace does not see the changes in the others.
+  const seesAll = useMay("list", resources.gateway);
+  const mayRestore = (index: number) => index > 0 && seesAll && mayRevert(revisions.slice(0, index));
   return (
     <>
       <PageHead title="History" lead="Every configuration change to the objects that you may read, in all namespaces." command="guideway history">
         {revisions.length > 0 && mayRevert(revisions.slice(0, 1)) && (
-          <button type="button" className="button" onClick={() => setRollback({})}>
+          <button type="button" className="button" onClick={() => (seesAll ? setRollback({}) : askToUndo(revisions[0]?.spec?.number))}>
             Undo last change
           </button>
         )}
@@ -190,6 +193,7 @@ function RollbackDialog({ to, onDone, onClose }: { to: number | undefined; onDon
     // The server refuses the rollback if there is a newer change than the preview saw.
     const spec = { toRevision: preview.toRevision, fromRevision: preview.fromRevision };
     const answer = await ask(at, { method: "POST", body: body(spec), timeout: ROLLBACK_TIMEOUT });
+    markRolledBack(preview.toRevision ?? 0);
     onDone();
     return answer;
   };

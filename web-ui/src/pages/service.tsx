@@ -16,9 +16,11 @@ import { Reasons, ServingBadges } from "../parts/serving";
 import { SettingsInForce } from "../parts/settings-in-force";
 import { SurvivalBadge, SurvivalReason } from "../parts/survival";
 import { TrafficCharts } from "../parts/traffic";
+import { refsOf } from "../state/canary";
 import { EXPOSE_LABEL } from "../state/expose-form";
-import { count, latency, perSecond, rate } from "../state/format";
+import { count, percentile, perSecond, rate } from "../state/format";
 import { chooseNamespace, useNamespace, useObjects } from "../state/objects";
+import type { Target } from "../state/policy-targets";
 import { formatPlace } from "../state/route";
 import { useServiceTraffic } from "../state/service-traffic";
 import { type Service, sessionFilterOf, useServices } from "../state/services";
@@ -26,7 +28,7 @@ import { serving } from "../state/serving";
 import { onObject, within, word } from "../state/shell";
 import { sessionsBehind, throughput } from "../state/stats-table";
 import { SURVIVES_NODE_LOSS, routeSurvival } from "../state/survival";
-import { routeConditions } from "../state/topology";
+import { originOf, routeConditions } from "../state/topology";
 
 /** Listeners whose failed conditions are shown; the Gateways page has all. */
 const MAX_LISTENERS = 8;
@@ -44,7 +46,7 @@ export function ServicePage({ namespace, name, kind }: { namespace: string; name
       {!service && <PageHead title={`${namespace}/${name}`} />}
       <Fault error={error} what="Failed to load the service." />
       {service ? (
-        <Details key={service.key} service={service} />
+        <Details key={service.key} service={service} others={services.filter((other) => other !== service)} />
       ) : (
         <Empty title={`No such service${selected ? ` in the namespace ${selected}` : ""}`}>
           {isElsewhere ? (
@@ -60,7 +62,7 @@ export function ServicePage({ namespace, name, kind }: { namespace: string; name
   );
 }
 
-function Details({ service }: { service: Service }) {
+function Details({ service, others }: { service: Service; others: Service[] }) {
   const { route, resource, pool, frontends } = service;
   const { name = "", namespace } = route.metadata ?? {};
   const exposed = route.metadata?.labels?.[EXPOSE_LABEL];
@@ -70,6 +72,17 @@ function Details({ service }: { service: Service }) {
   const conditions = routeConditions(route).filter(({ type }) => type !== SURVIVES_NODE_LOSS);
   const survival = routeSurvival(routeConditions(route), pool);
   const gateways = [...new Set(frontends.map(({ gateway }) => gateway))];
+  const isOwn = (gateway: (typeof gateways)[number]) => others.every((other) => other.frontends.every((frontend) => frontend.gateway !== gateway));
+  // The Gateway of an exposed service belongs to all of its ports.
+  const isOwnListener = ({ sectionName }: Target) => Boolean(exposed) || gateways.every(isOwn) || frontends.some(({ listener }) => listener.name === sectionName);
+  const inUse = refsOf(route).filter(({ weight }) => weight !== 0);
+  const takesTraffic = (target: Target) => inUse.some((ref) => ref.name === target.name && ref.kind === target.kind);
+  const backends = refsOf(route).filter((ref) => ref.kind === "Backend" && (ref.namespace ?? namespace) === namespace);
+  const isOwnBackend = (backend: string) => others.every((other) => refsOf(other.route).every((ref) => originOf(ref, other.route.metadata?.namespace ?? "") !== `Backend/${namespace}/${backend}`));
+  const rest = [
+    ...gateways.map((one) => ({ resource: resources.gateway, name: one.gateway.metadata?.name ?? "", namespace: one.gateway.metadata?.namespace, isShared: !isOwn(one) || one.listeners.some(({ attached, routes }) => attached > routes.length) })),
+    ...[...new Set(backends.map((ref) => ref.name))].map((backend) => ({ resource: resources.backend, name: backend, namespace, isShared: !isOwnBackend(backend) })),
+  ];
   return (
     <article className="stack" aria-label={of}>
       <PageHead title={service.name} command={`${onObject("get", resource.plural, name, namespace, "-o yaml")}\nguideway stats${within(namespace)} --route ${word(service.name)}`} />
@@ -80,10 +93,10 @@ function Details({ service }: { service: Service }) {
         {route.spec?.hostnames && <span className="quiet message">{route.spec.hostnames.join(", ")}</span>}
         <span className="grow" />
         <div className="row tight">
-          <PolicyButtons forms={["health", "standby", "forwarding"]} within={route} />
-          {gateways.length === 1 && <PolicyButtons forms={["acl", "limits"]} within={gateways[0]?.gateway as Thing} />}
+          <PolicyButtons forms={["health", "standby", "forwarding"]} within={route} preferred={takesTraffic} />
+          {gateways.length === 1 && <PolicyButtons forms={["acl", "limits"]} within={gateways[0]?.gateway as Thing} preferred={isOwnListener} />}
           <EditLink thing={route} resource={resource} />
-          {exposed && namespace ? <DeleteService name={exposed} namespace={namespace} /> : <Delete resource={resource} name={name} namespace={namespace} />}
+          {exposed && namespace ? <DeleteService name={exposed} namespace={namespace} /> : <Delete resource={resource} name={name} namespace={namespace} related={rest} />}
         </div>
       </header>
       <Fault error={traffic.error} what="Failed to load the service’s traffic." />
@@ -129,8 +142,13 @@ function Tiles({ service, stats, active }: { service: Service; stats: TrafficSta
       <Stat label="Error rate" bad={Boolean(total?.rates?.errors)} note={stats && <a href={formatPlace(["closed"], sessionsBehind(stats, "errors"))}>{count(total?.errors)} in total</a>}>
         {perSecond(total?.rates?.errors)}
       </Stat>
+      {stats && Boolean(total?.denials) && (
+        <Stat label="Denied" note={<a href={formatPlace(["closed"], sessionsBehind(stats, "denied"))}>by an ACL, a ban or a limit</a>}>
+          {count(total?.denials)}
+        </Stat>
+      )}
       <Stat label="Response time" note="90th percentile">
-        {latency(total?.responseTime?.p90Microseconds)}
+        {percentile(total?.responseTime?.p90Microseconds)}
       </Stat>
     </div>
   );

@@ -6,7 +6,7 @@ import { Spark } from "../parts/chart";
 import { Listing } from "../parts/listing";
 import { ServingBadges } from "../parts/serving";
 import { Table } from "../parts/table";
-import { count, latency, perSecond } from "../state/format";
+import { count, percentile, perSecond } from "../state/format";
 import { addressLabel, socketsOf } from "../state/listeners";
 import { useNamespace } from "../state/objects";
 import { type Service, serviceUrl, useServices } from "../state/services";
@@ -98,7 +98,7 @@ function Row({ service: { name, resource, route, frontends, pool }, stats }: Ent
       <td className="num" data-label="Active">{count(total?.activeSessions)}</td>
       <td className="num" data-label="Rate">{perSecond(total?.rates?.sessions)}</td>
       <td className="num" data-label="Errors">{count(total?.errors)}</td>
-      <td className="num" data-label="Response">{latency(total?.responseTime?.p90Microseconds)}</td>
+      <td className="num" data-label="Response">{percentile(total?.responseTime?.p90Microseconds)}</td>
     </tr>
   );
 }

@@ -9,8 +9,10 @@ import { Badge, Card, Empty, Fault, Loading, PageHead, Stat } from "../parts/bas
 import { Chart } from "../parts/chart";
 import { ActionDialog } from "../parts/dialog";
 import { type Rates, useFollowedSession } from "../state/followed-session";
-import { bytes, count, duration, moment, rate } from "../state/format";
+import { bytes, count, duration, moment, rate, withServer } from "../state/format";
 import { columns, useHistory } from "../state/history";
+import { useNodes } from "../state/live";
+import { answers } from "../state/node-health";
 import { useMay } from "../state/rights";
 import { go } from "../state/route";
 import { serviceUrl, useListenerLabels } from "../state/services";
@@ -26,6 +28,7 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
   const labelOf = useListenerLabels();
   const session = found.data?.session;
   const rates = found.data?.rates;
+  const isNodeLost = useNodes().data?.items.some((node) => node.metadata?.name === session?.spec?.node && !answers(node));
   const seesReplies = session?.status?.bytesFromEndpoint !== undefined;
   const values = useMemo(() => ({ received: rates?.bytesFromClient ?? 0, ...(seesReplies && { sent: rates?.bytesFromEndpoint ?? 0 }) }), [rates, seesReplies]);
   const history = useHistory(`session ${session?.spec?.protocol} ${session?.spec?.client} ${session?.spec?.route}`, rates && found.data?.at, values);
@@ -67,7 +70,7 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
         lead={`${spec?.protocol} session ${name} through ${labelOf(`${spec?.listener?.namespace}/${spec?.listener?.gateway}/${spec?.listener?.name}`)}, on ${spec?.node}, accepted ${moment(session.metadata?.creationTimestamp)}`}
         command={command}
       >
-        {ended ? <Badge>ended</Badge> : <Badge tone={isOld ? "plain" : "good"} dot={!isOld}>{isOld ? "unknown" : stateLabel(status?.state)}</Badge>}
+        {ended ? <Badge>{isNodeLost && !closed ? "node lost" : "ended"}</Badge> : <Badge tone={isOld ? "plain" : "good"} dot={!isOld}>{isOld ? "unknown" : stateLabel(status?.state)}</Badge>}
         {mayClose && !ended && (
           <button type="button" className="button danger" onClick={() => setClosing(true)}>
             Close session
@@ -75,7 +78,12 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
         )}
         {spec?.client && <BanClient client={spec.client} />}
       </PageHead>
-      {ended && <div className="said info">This session has ended. Showing data from {moment(found.data?.at)}.</div>}
+      {ended && (
+        <div className="said info">
+          {isNodeLost && !closed ? `Its node, ${spec?.node}, does not respond. The session continues if that node has only stalled, and is lost with it otherwise.` : "This session has ended."} Showing data from{" "}
+          {moment(found.data?.at)}.
+        </div>
+      )}
       {ending}
       {!ended && <Fault error={found.error} what={`Failed to refresh the session. Showing data from ${moment(found.data?.at)}.`} />}
       <div className="stats">
@@ -121,7 +129,7 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
               </>
             )}
             <dt>Endpoint</dt>
-            <dd className="mono">{spec?.endpoint ?? "not selected yet"}</dd>
+            <dd className="mono">{withServer(spec) ?? "not selected yet"}</dd>
             <dt>Forwarding</dt>
             <dd>{spec?.forwarding ?? "Proxy"}</dd>
             {status?.survival && (
@@ -231,7 +239,7 @@ function WhyHere({ session }: { session: Session }) {
           <>
             <h3>
               If this client connected now: {answer.endpoint ?? "refused"}{" "}
-              <Badge tone={same ? "good" : "info"}>{same ? "the same endpoint" : "another endpoint"}</Badge>
+              <Badge tone={same ? "good" : "info"}>{same ? "the same endpoint" : answer.endpoint ? "another endpoint" : "no endpoint"}</Badge>
             </h3>
             <ol className="blast" data-testid="steps">
               {(answer.steps ?? []).map((step) => (

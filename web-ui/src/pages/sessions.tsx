@@ -2,13 +2,14 @@
 import { type ColumnDef, getCoreRowModel, useReactTable } from "@tanstack/react-table";
 import { useVirtualizer } from "@tanstack/react-virtual";
 import { useEffect, useMemo, useRef, useState } from "react";
-import { ask } from "../api/http";
-import { collection, resources } from "../api/resources";
+import { resources } from "../api/resources";
 import { Badge, Empty, Fault, Loading, PageHead, Segments, Warnings } from "../parts/basics";
 import { ActionDialog } from "../parts/dialog";
 import { Icon } from "../parts/icon";
 import { SessionGroups } from "../parts/session-groups";
-import { bytes, count, counted, moment, rate, shortDuration } from "../state/format";
+import { closeSessions } from "../state/close-sessions";
+import { closedFilterOf } from "../state/closed-filter";
+import { bytes, count, counted, moment, rate, shortDuration, withServer } from "../state/format";
 import { type Common, groupsCommand } from "../state/groups";
 import { useNamespace } from "../state/objects";
 import { useMay } from "../state/rights";
@@ -36,8 +37,6 @@ const LEAST = 1016;
 interface Column {
   id: string;
   title: string;
-  /** What it shows while the table is in its order, if that is something else. */
-  sorted?: string;
   width: string;
   sort?: string;
   number?: boolean;
@@ -48,12 +47,12 @@ const COLUMNS: Column[] = [
   { id: "client", title: "Client", width: "minmax(150px, 1.3fr)", sort: "client", cell: (row) => <a className="mono" href={formatPlace(["sessions", row.namespace, row.name])}>{row.client}</a> },
   { id: "protocol", title: "Proto", width: "48px", cell: (row) => row.protocol },
   { id: "route", title: "Route", width: "minmax(72px, 1fr)", cell: (row) => <Route route={row.route} /> },
-  { id: "endpoint", title: "Endpoint", width: "minmax(152px, 1.3fr)", sort: "endpoint", cell: (row) => <span className="mono">{row.endpoint || "–"}</span> },
+  { id: "endpoint", title: "Endpoint", width: "minmax(152px, 1.3fr)", sort: "endpoint", cell: (row) => <span className="mono" title={row.endpoint}>{withServer(row) || "–"}</span> },
   { id: "node", title: "Node", width: "56px", cell: (row) => row.node },
   { id: "why", title: "Chosen by", width: "88px", cell: (row) => <span title={CHOICES[row.why]?.help}>{CHOICES[row.why]?.label ?? row.why}</span> },
   { id: "state", title: "State", width: "94px", cell: (row) => <State row={row} /> },
   { id: "survives", title: "Survives", width: "70px", cell: (row) => <Survives row={row} /> },
-  { id: "rate", title: "Rate", sorted: "Mean rate", width: "80px", sort: "rate", number: true, cell: (row) => rate(row.isNew ? undefined : row.rate) },
+  { id: "rate", title: "Rate", width: "80px", sort: "rate", number: true, cell: (row) => rate(row.isNew ? undefined : row.rate) },
   { id: "bytes", title: "Bytes", width: "76px", sort: "bytes", number: true, cell: (row) => <Bytes row={row} /> },
   { id: "idle", title: "Idle", width: "57px", sort: "idle", number: true, cell: (row) => shortDuration(row.idle) },
   { id: "age", title: "Age", width: "57px", sort: "age", number: true, cell: (row) => shortDuration(row.age) },
@@ -105,9 +104,9 @@ export function SessionsPage() {
   const group = (query.get("group") ?? "") as "" | Common;
   const [typed, setTyped] = useState(filterText);
   const [paused, setPaused] = useState(false);
-  useEffect(() => setTyped(filterText), [filterText]);
+  useEffect(() => setTyped((now) => (now.trim() === filterText ? now : filterText)), [filterText]);
   useEffect(() => {
-    if (typed === filterText) return;
+    if (typed.trim() === filterText) return;
     const timer = setTimeout(() => replaceQuery({ filter: typed.trim(), page: undefined }), TYPING);
     return () => clearTimeout(timer);
   }, [typed, filterText]);
@@ -213,10 +212,10 @@ function FeedState({ feed, paused }: { feed: Feed; paused: boolean }) {
 }
 
 function NoSessions({ filtered }: { filtered: boolean }) {
-  const source = /(?:^|,)(?:address|status\.sourceAddress)=([^,]+)/.exec(parseFilter(usePlace().query.get("filter") ?? "").fieldSelector)?.[1];
+  const query = closedFilterOf(usePlace().query.get("filter") ?? "");
   return filtered ? (
     <Empty title="No matching sessions">
-      Remove filters, select all namespaces, or search the <a href={formatPlace(["closed"], { source })}>closed sessions</a>.
+      Remove filters, select all namespaces, or search the <a href={formatPlace(["closed"], query)}>closed sessions</a>.
     </Empty>
   ) : (
     <Empty title="No active sessions">
@@ -302,7 +301,7 @@ function Head({ column, sort }: { column: Column; sort: string }) {
   return (
     <span role="columnheader" className={className} aria-sort={own ? (falling ? "descending" : "ascending") : "none"}>
       <button type="button" onClick={() => replaceQuery({ sort: sort === first ? other : first })}>
-        {own ? (column.sorted ?? column.title) : column.title}
+        {column.title}
         {own ? (falling ? " ↓" : " ↑") : ""}
       </button>
     </span>
@@ -327,8 +326,8 @@ function CloseAll({ fieldSelector, fault, text }: { fieldSelector: string; fault
           verb="Close sessions"
           danger
           dryKey={["close", fieldSelector, namespace]}
-          dry={(signal) => ask(collection(resources.session, namespace), { method: "DELETE", query: { fieldSelector, dryRun: "All" }, signal })}
-          act={() => ask(collection(resources.session, namespace), { method: "DELETE", query: { fieldSelector } })}
+          dry={(signal) => closeSessions(namespace, fieldSelector, signal)}
+          act={() => closeSessions(namespace, fieldSelector)}
           done="Sessions closed with the reason killed"
           command={command}
           onClose={() => setOpen(false)}

@@ -32,7 +32,7 @@ export function AddServer({ backend }: { backend: Backend }) {
         >
           <label className="field">
             Address and port
-            <input className="input" value={typed} placeholder="e.g. 10.0.0.13:5432" onChange={(event) => setTyped(event.target.value)} autoCapitalize="none" />
+            <input className="input" value={typed} placeholder="e.g. 10.0.0.13:5432 or db-3=10.0.0.13:5432" onChange={(event) => setTyped(event.target.value)} autoCapitalize="none" />
           </label>
           {!added && <p className="small quiet">Enter an IP address or a host name, a colon, and a port. An IPv6 address goes in brackets.</p>}
         </EditDialog>

@@ -4,6 +4,7 @@ import { ask } from "../api/http";
 import { path, resources } from "../api/resources";
 import type { Ban } from "../api/types";
 import { moment } from "../state/format";
+import { holds } from "../state/network";
 import { useObjects } from "../state/objects";
 import { useMay } from "../state/rights";
 import { onObject } from "../state/shell";
@@ -43,7 +44,7 @@ export function Bans({ gateways }: { gateways?: string[] }) {
       {state === "loading" && !error && <Loading what="Bans" />}
       {state === "live" && bans.length === 0 && <p className="none quiet">No client is banned.</p>}
       {bans.length > 0 && (
-        <Listing items={bans} what="bans" text={searchText} {...(gateways ? { size: SERVICE_PAGE_SIZE } : { main: true })}>
+        <Listing items={bans} what="bans" text={searchText} covers={({ spec }, word) => spec.cidrs.some((cidr) => holds(cidr, word))} {...(gateways ? { size: SERVICE_PAGE_SIZE } : { main: true })}>
           {(shown) => (
             <Table label="Banned clients" headings={["Clients", "Gateways", "Until", ""]}>
               {shown.map((ban) => (

@@ -40,7 +40,7 @@ function Countdown({ revision, receivedAt }: { revision: Revision; receivedAt: n
     const timer = setInterval(() => setNow(Date.now()), TICK_MS);
     return () => clearInterval(timer);
   }, []);
-  const mayWrite = useMayRevert(revision.spec?.changes?.[0]?.namespace)([revision]);
+  const mayWrite = useMayRevert([revision])([revision]);
   const number = numberOf(revision);
   const { remainingSeconds = 0, message } = revision.status ?? {};
   const seconds = remainingSeconds - Math.max(0, now - receivedAt) / 1000;

@@ -37,13 +37,37 @@ export function DeleteService({ name, namespace }: { name: string; namespace: st
   );
 }
 
-export function Delete({ resource, name = "", namespace, onDeleted }: { resource: Resource; name: string | undefined; namespace: string | undefined; onDeleted?: () => void }) {
+/** An object that is of no use without the deleted one, unless it is shared. */
+interface Related {
+  resource: Resource;
+  name: string;
+  namespace: string | undefined;
+  isShared: boolean;
+}
+
+const labelOf = ({ resource, name, namespace }: Related): string => `${resource.kind} ${namespace}/${name}`;
+
+function RelatedChoice({ one, isChosen, choose }: { one: Related; isChosen: boolean; choose: (isChosen: boolean) => void }) {
+  const may = useMay("delete", one.resource, one.namespace);
+  const effect = one.resource === resources.gateway ? ", and keeps its ports open" : "";
+  if (one.isShared || !may) return <p className="quiet">{`${labelOf(one)} stays${one.isShared ? " for other routes" : ""}${effect}.`}</p>;
+  return (
+    <label className="row">
+      <input type="checkbox" checked={isChosen} onChange={(event) => choose(event.target.checked)} />
+      {`Delete ${labelOf(one)} too. Otherwise it stays${effect}.`}
+    </label>
+  );
+}
+
+export function Delete({ resource, name = "", namespace, related = [], onDeleted }: { resource: Resource; name: string | undefined; namespace: string | undefined; related?: Related[]; onDeleted?: () => void }) {
   const [open, setOpen] = useState(false);
   const [confirmWithin, setConfirmWithin] = useState<string>();
+  const [chosen, setChosen] = useState<string[]>([]);
   const may = useMay("delete", resource, namespace);
   if (!may) return null;
   const at = path(resource, name, namespace);
-  const deletions = [{ apiVersion: apiVersion(resource), kind: resource.kind, metadata: { name, namespace } }];
+  const all = [{ resource, name, namespace }, ...related.filter((one) => chosen.includes(labelOf(one)))];
+  const deletions = all.map((one) => ({ apiVersion: apiVersion(one.resource), kind: one.resource.kind, metadata: { name: one.name, namespace: one.namespace } }));
   const act = async () => {
     const result = await submitChangeSet({ deletions, confirmWithin }, namespace);
     onDeleted?.();
@@ -59,13 +83,16 @@ export function Delete({ resource, name = "", namespace, onDeleted }: { resource
           title={`Delete ${resource.kind} ${namespace ? `${namespace}/` : ""}${name}`}
           verb="Delete"
           danger
-          dryKey={["delete", at]}
+          dryKey={["delete", at, chosen]}
           dry={(signal) => submitChangeSet({ deletions }, namespace, dryRun(signal))}
           act={act}
           done={`${resource.kind} ${name} deleted`}
-          command={onObject("delete", resource.plural, name, namespace)}
+          command={all.map((one) => onObject("delete", one.resource.plural, one.name, one.namespace)).join("\n")}
           onClose={() => setOpen(false)}
         >
+          {related.map((one) => (
+            <RelatedChoice key={labelOf(one)} one={one} isChosen={chosen.includes(labelOf(one))} choose={(is) => setChosen(is ? [...chosen, labelOf(one)] : chosen.filter((other) => other !== labelOf(one)))} />
+          ))}
           <ConfirmWithin value={confirmWithin} onChange={setConfirmWithin} />
         </ActionDialog>
       )}

@@ -7,16 +7,33 @@ import { Command, Fault } from "./basics";
 import { Message } from "./message";
 import { reportWrite } from "./report";
 
+const submitButton = (dialog: HTMLElement | null) => dialog?.querySelector<HTMLButtonElement>(":scope > .actions > button:last-child");
+
 export function Dialog({ title, wide = false, onClose, footer, children }: { title: string; wide?: boolean; onClose: () => void; footer: ReactNode; children: ReactNode }) {
   const box = useRef<HTMLDialogElement>(null);
   useEffect(() => {
     const before = document.activeElement;
-    box.current?.querySelector<HTMLElement>("input, textarea, select, button")?.focus();
+    (box.current?.querySelector<HTMLElement>("input, textarea, select") ?? box.current?.querySelector<HTMLElement>(".body"))?.focus();
     return () => (before instanceof HTMLElement ? before.focus() : undefined);
   }, []);
+  // Enter during the dry run submits after it, unless the change turns out to stop traffic.
+  const isEntered = useRef(false);
+  useEffect(() => {
+    const button = submitButton(box.current);
+    if (!isEntered.current || !button || button.disabled) return;
+    isEntered.current = false;
+    if (!box.current?.querySelector(".blast.bad")) button.click();
+  });
   useEffect(() => {
     const keys = (event: KeyboardEvent) => {
+      isEntered.current = false;
       if (event.key === "Escape") onClose();
+      if (event.key === "Enter" && event.target instanceof Element && box.current?.contains(event.target) && !event.target.matches("textarea, button, a, summary, [type=search]")) {
+        event.preventDefault();
+        const button = submitButton(box.current);
+        isEntered.current = button?.disabled === true && !event.repeat;
+        if (!event.repeat) button?.click();
+      }
       if (event.key !== "Tab" || !box.current) return;
       const stops = [...box.current.querySelectorAll<HTMLElement>("a[href], button:not(:disabled), input, select, textarea, [tabindex='0']")];
       const first = stops[0];
@@ -34,9 +51,11 @@ export function Dialog({ title, wide = false, onClose, footer, children }: { tit
   // At the end of the page, so that nothing of where it was asked for shapes it.
   return createPortal(
     <div className="veil" onMouseDown={(event) => event.target === event.currentTarget && onClose()}>
-      <dialog ref={box} open className={wide ? "box wide" : "box"} aria-modal="true" aria-label={title}>
+      <dialog ref={box} open className={wide ? "box wide" : "box"} aria-modal="true" aria-label={title} onPointerDown={() => (isEntered.current = false)}>
         <h2>{title}</h2>
-        <div className="body">{children}</div>
+        <div className="body" tabIndex={0}>
+          {children}
+        </div>
         <div className="actions">{footer}</div>
       </dialog>
     </div>,

@@ -11,6 +11,9 @@ export const objections = (one: EndpointHealth): Vote[] => (one.status?.nodes ??
 export function HealthBadge({ health, muted = false }: { health: EndpointHealth; muted?: boolean }) {
   const { status } = health;
   const against = objections(health).length;
+  if (status?.health !== "Down" && against === 0 && health.spec?.check?.type === "Passive") {
+    return <Badge title="It is not probed, so only the sessions that fail would show that it is down">no failure seen</Badge>;
+  }
   if (status?.health !== "Down") {
     return (
       <Badge tone={against > 0 ? "warn" : muted ? "plain" : "good"} dot title={against > 0 ? "Only the nodes whose health checks fail avoid this endpoint" : undefined}>

@@ -13,18 +13,20 @@ interface ListingProps<T> {
   what: string;
   /** The searchable text of an item. Omitted where the page has its own filter. */
   text?: (item: T) => string;
+  /** Whether an item matches a word that its text lacks. */
+  covers?: (item: T, word: string) => boolean;
   size?: number;
   /** A page's main list keeps its search and page in the URL. Other lists show their controls only if they exceed one page. */
   main?: boolean;
   children: (items: T[]) => ReactNode;
 }
 
-export function Listing<T>({ items, what, text, size = PAGE_SIZE, main = false, children }: ListingProps<T>) {
+export function Listing<T>({ items, what, text, covers, size = PAGE_SIZE, main = false, children }: ListingProps<T>) {
   const { query } = usePlace();
   const [local, setLocal] = useState({ search: "", page: 1 });
   const wanted = main ? { search: query.get("search") ?? "", page: Number(query.get("page")) } : local;
   const show = (search: string, page: number) => (main ? replaceQuery({ search, page: page > 1 ? String(page) : undefined }) : setLocal({ search, page }));
-  const { items: shown, page, pages, matches } = pageOf(text ? searched(items, wanted.search, text) : items, wanted.page, size);
+  const { items: shown, page, pages, matches } = pageOf(text ? searched(items, wanted.search, text, covers) : items, wanted.page, size);
   const hasSearch = text && (main || items.length > size || wanted.search !== "");
   return (
     <>

@@ -5,15 +5,16 @@ import type { Thing } from "../api/types";
 import { useEffectivePolicy } from "../state/effective-policy";
 import { useNamespace, useObjects } from "../state/objects";
 import { FORMS, type FormName } from "../state/policy-forms";
-import { type Configured, describe, editOf, edits, targetsOf } from "../state/policy-targets";
+import { type Configured, type Target, describe, editOf, edits, targetsOf } from "../state/policy-targets";
 import { useMay } from "../state/rights";
+import { type Service, useServices } from "../state/services";
 import { Empty, Fault, Loading } from "./basics";
 import { Dialog } from "./dialog";
 import { PolicyEditor } from "./policy-editor";
 import { SettingsTable } from "./settings-in-force";
 
-/** `within` is a Gateway or a route; without it, a form offers every target. */
-export function PolicyButtons({ forms, within }: { forms: FormName[]; within?: Thing }) {
+/** `within` is a Gateway or a route; without it, a form offers every target. It opens with the first that is `preferred`, or else the first. */
+export function PolicyButtons({ forms, within, preferred = () => true }: { forms: FormName[]; within?: Thing; preferred?: (target: Target) => boolean }) {
   const [open, setOpen] = useState<FormName>();
   const chosen = useNamespace();
   const { name, namespace = chosen } = within?.metadata ?? {};
@@ -28,12 +29,12 @@ export function PolicyButtons({ forms, within }: { forms: FormName[]; within?: T
           {FORMS[form].title}…
         </button>
       ))}
-      {open && <PolicyDialog form={open} within={within} onClose={() => setOpen(undefined)} />}
+      {open && <PolicyDialog form={open} within={within} preferred={preferred} onClose={() => setOpen(undefined)} />}
     </>
   );
 }
 
-function PolicyDialog({ form, within, onClose }: { form: FormName; within: Thing | undefined; onClose: () => void }) {
+function PolicyDialog({ form, within, preferred, onClose }: { form: FormName; within: Thing | undefined; preferred: (target: Target) => boolean; onClose: () => void }) {
   const policies = useObjects<Configured>(form === "acl" || form === "limits" ? resources.clientTrafficPolicy : resources.backendTrafficPolicy);
   const lists = [
     policies,
@@ -44,12 +45,13 @@ function PolicyDialog({ form, within, onClose }: { form: FormName; within: Thing
     useObjects<Configured>(resources.tlsRoute),
     useObjects<Configured>(resources.backend),
   ];
+  const { services, isPending } = useServices();
   const [chosen, setChosen] = useState<string>();
   const all = lists.flatMap(({ items }) => items);
   const targets = targetsOf(form, all, within);
-  const isLoading = lists.some(({ state }) => state === "loading");
+  const isLoading = isPending || lists.some(({ state }) => state === "loading");
   // Without the policies, the form could create one that conflicts with them.
-  if (chosen === undefined && !isLoading && !policies.error && targets[0]) setChosen(describe(targets[0]));
+  if (chosen === undefined && !isLoading && !policies.error && targets[0]) setChosen(describe(targets.find(preferred) ?? targets[0]));
   const target = targets.find((one) => describe(one) === chosen);
   const isBackend = target?.kind === "Backend";
   const effective = useEffectivePolicy(isBackend ? undefined : target);
@@ -68,10 +70,12 @@ function PolicyDialog({ form, within, onClose }: { form: FormName; within: Thing
       </Dialog>
     );
   }
+  const routes = (form === "acl" || form === "limits") && routesAt(services, target);
+  const notes = routes && routes.length > 1 ? [...edit.notes, `This applies to several services: ${routes.join(", ")}.`] : edit.notes;
   const own = describe({ kind: edit.resource.kind, namespace: edit.object.metadata?.namespace, name: edit.object.metadata?.name });
   const others = effective.data?.settings?.filter(({ field = "", source }) => edits(form, field) && source !== own) ?? [];
   return (
-    <PolicyEditor key={chosen} form={form} edit={edit} others={others.length > 0 && <SettingsTable settings={others} />} onClose={onClose}>
+    <PolicyEditor key={chosen} form={form} edit={{ ...edit, notes }} others={others.length > 0 && <SettingsTable settings={others} />} onClose={onClose}>
       <label className="row target">
         Applies to
         <select className="input" value={chosen} onChange={(event) => setChosen(event.target.value)}>
@@ -82,4 +86,10 @@ function PolicyDialog({ form, within, onClose }: { form: FormName; within: Thing
       </label>
     </PolicyEditor>
   );
+}
+
+/** The services behind a Gateway, or behind one of its listeners. */
+function routesAt(services: Service[], { namespace, name, sectionName }: Target): string[] {
+  const isAt = ({ frontends }: Service) => frontends.some(({ gateway, listener }) => gateway.key === `${namespace}/${name}` && (!sectionName || listener.name === sectionName));
+  return [...new Set(services.filter(isAt).map((service) => service.name))];
 }

@@ -1,6 +1,7 @@
 // The result of a dry run: each object's diff, the changes to Maglev tables, and the impact on sessions.
 import { useQuery } from "@tanstack/react-query";
 import type { Attempt } from "../state/manifests";
+import { rejections } from "../state/rejections";
 import { tableChanges } from "../state/table-changes";
 import { Badge, Fault } from "./basics";
 import { BeforeAfter } from "./before-after";
@@ -23,7 +24,7 @@ export function Preview({ attempt, id, onDeleted }: { attempt: Attempt; id: unkn
   });
   return (
     <>
-      {changes.length > 0 && <Blast warnings={attempt.warnings} losses={attempt.losses} pending={false} quiet="No impact on active sessions." />}
+      {changes.length > 0 && <Blast warnings={[...rejections(changes), ...attempt.warnings]} losses={attempt.losses} pending={false} quiet="No impact on active sessions." />}
       <Listing items={ordered} what="objects" text={(one) => `${one.part.key} ${one.is}`} size={DIFFS_PER_PAGE}>
         {(shown) =>
           shown.map((one) => (

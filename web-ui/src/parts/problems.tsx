@@ -4,7 +4,7 @@ import { resources } from "../api/resources";
 import type { Problem } from "../api/types";
 import { counted, moment } from "../state/format";
 import { useNamespace } from "../state/objects";
-import { useMay, useMayConfigure } from "../state/rights";
+import { useMay } from "../state/rights";
 import { formatPlace } from "../state/route";
 import { serviceUrl, useListenerLabels } from "../state/services";
 import { usePolledList } from "../state/stats";
@@ -80,7 +80,7 @@ export function Problems({ kinds }: { kinds?: string[] }) {
 
 function Row({ problems, labelOf }: { problems: Problem[]; labelOf: (listener: string) => string }) {
   const { object, reason, cause, remedy = "", severity = "Error", since, revision } = problems[0] ?? {};
-  const mayWrite = useMayConfigure(object?.namespace);
+  const mayWrite = useMay("patch", resources.backend, object?.namespace);
   const route = problems.length === 1 && object?.kind?.endsWith("Route") ? `${object.namespace}/${object.name}` : undefined;
   return (
     <li className={`problem row said ${TONES[severity]}`}>

@@ -1,6 +1,6 @@
 // Reports a write and then its rollout: a toast if all is well, and otherwise a notice that stays.
 import type { WriteResult } from "../api/changes";
-import { markChanged, notify, undone } from "../state/notices";
+import { dismiss, markChanged, notices, notify, undone } from "../state/notices";
 import { awaitRollout } from "../state/rollout";
 import { say } from "./toast";
 
@@ -20,16 +20,23 @@ export function reportWrite(done: string, { warnings, losses = [], revision, rol
     markChanged();
     const title = done + (losses.length > 0 ? ", and this stops traffic." : phase ? ENDINGS[phase] : "");
     const messages = [...new Set([...losses, ...details, ...warnings])];
-    if (losses.length > 0 || phase === "Failed") return notify({ tone: "bad", title, messages, revision });
+    if (losses.length > 0 || phase === "Failed") return notify({ tone: "bad", title, messages, revision, failedRollout: phase === "Failed" ? rollout : undefined });
     if (messages.length > 0 || phase === "Unverified") return notify({ tone: "warn", title, messages, revision });
     return phase === "Progressing" ? say(title, "info", PROGRESS_TOAST_MS) : say(title);
   };
   const hide = show(rollout && "Progressing");
   if (!rollout) return;
   void awaitRollout(rollout).then(({ phase, messages }) => {
+    if (phase === "Complete") dismissCorrected();
     // The notice of the losses needs no update.
     if (losses.length > 0 && phase === "Complete") return markChanged();
     hide();
     if (revision === undefined || !undone.has(revision)) show(phase, messages);
   });
+}
+
+function dismissCorrected(): void {
+  for (const notice of notices.get()) {
+    if (notice.failedRollout) void awaitRollout(notice.failedRollout).then(({ phase }) => phase === "Complete" && dismiss(notice));
+  }
 }

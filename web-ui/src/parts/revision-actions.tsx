@@ -11,8 +11,10 @@ import { say } from "./toast";
 /** The revision in the dialog, which must outlive the banner that opened it. */
 const undoing = new Store<number | undefined>(undefined);
 
+export const askToUndo = (revision: number | undefined): void => undoing.set(revision);
+
 export function ConfirmButton({ revision, verb = "Confirm" }: { revision: number; verb?: string }) {
-  const { mutate, isPending } = useMutation({
+  const { mutate, isPending, isSuccess } = useMutation({
     mutationFn: () => confirmRevision(revision),
     onSuccess: () => {
       confirmed.add(revision);
@@ -22,7 +24,7 @@ export function ConfirmButton({ revision, verb = "Confirm" }: { revision: number
     onSettled: markChanged,
   });
   return (
-    <button type="button" className="button primary" disabled={isPending} onClick={() => mutate()} aria-label={`${verb} revision ${revision}`}>
+    <button type="button" className="button primary" disabled={isPending || isSuccess} onClick={({ detail }) => detail < 2 && mutate()} aria-label={`${verb} revision ${revision}`}>
       {verb}
     </button>
   );

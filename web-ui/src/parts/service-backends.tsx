@@ -14,6 +14,7 @@ import { CanaryDialog } from "./canary";
 import { EditDialog } from "./edit-dialog";
 import { EditLink } from "./edit-link";
 import { EndpointWeights } from "./endpoint-weights";
+import { RemoveServer } from "./remove-server";
 import { SwitchoverButton } from "./switchover";
 import { Table } from "./table";
 import { WeightsDialog } from "./weights";
@@ -74,6 +75,7 @@ function Row({ service, backendRef: ref, backend, mayChange }: { service: Servic
       <td className="wide">
         <div className="row tight end">
           {backend && <AddServer backend={backend} />}
+          {backend && <RemoveServer backend={backend} />}
           {backend && writer && <SwitchoverButton backend={backend} />}
           {backend && !writer && backend.spec.endpoints.length > 1 && <EndpointWeights backend={backend} />}
           {mayChange && weight === 0 && refs.length > 1 && (

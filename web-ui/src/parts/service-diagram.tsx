@@ -1,7 +1,7 @@
 // Draws a service's traffic from its addresses through the nodes to its endpoints.
 import { resources } from "../api/resources";
 import type { FloatingAddress, TrafficStats } from "../api/types";
-import { latency, perSecond } from "../state/format";
+import { percentile, perSecond } from "../state/format";
 import { addressesOf, protocolLabel } from "../state/listeners";
 import { useNodes } from "../state/live";
 import { receiversOf } from "../state/node-addresses";
@@ -122,7 +122,7 @@ export function ServiceDiagram({ service, traffic }: { service: Service; traffic
               <div className="small">
                 <span className="rates quiet">
                   {perSecond(total?.rates?.sessions)} · {traffic.active({ endpoint: one.endpoint })} active
-                  {total?.responseTime && ` · response ${latency(total.responseTime.p90Microseconds)}`}
+                  {total?.responseTime && ` · response ${percentile(total.responseTime.p90Microseconds)}`}
                 </span>
               </div>
             </DiagramBox>

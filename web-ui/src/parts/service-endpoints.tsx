@@ -1,8 +1,9 @@
 // A service's endpoints, with the figures that compare a canary with the others.
 import type { ReactNode } from "react";
 import { resources } from "../api/resources";
-import type { Drain } from "../api/types";
-import { count, latency, rate, share } from "../state/format";
+import type { Drain, Server } from "../api/types";
+import { useFollowed } from "../state/followed";
+import { count, percentile, rate, share, withServer } from "../state/format";
 import { useObjects } from "../state/objects";
 import { formatPlace } from "../state/route";
 import type { ServiceEndpoint, ServiceTraffic } from "../state/service-traffic";
@@ -17,6 +18,12 @@ import { Message } from "./message";
 import { EndpointBadges } from "./serving";
 import { Table } from "./table";
 
+interface DrainState {
+  /** The endpoint or the server that the drain names. */
+  target: string;
+  phase: string | undefined;
+}
+
 const NUMERIC = ["Active", "Throughput", "Errors", "Response"];
 
 const responseOf = ({ stats }: ServiceEndpoint): number | undefined => stats?.status?.total?.responseTime?.p90Microseconds;
@@ -28,16 +35,23 @@ const reasonOf = ({ health, stats }: ServiceEndpoint): string | undefined =>
 /** `children` are the card's actions. */
 export function ServiceEndpoints({ service, traffic, children }: { service: Service; traffic: ServiceTraffic; children: ReactNode }) {
   const drains = useObjects<Drain>(resources.drain).items;
+  const servers = useFollowed<Server>({ resource: resources.server, namespace: service.route.metadata?.namespace }).data?.items ?? [];
+  const drainedServers = new Map(servers.flatMap((server) => (server.status?.drain ? (server.spec?.endpoints ?? []).map(({ address }) => [address, server]) : [])));
+  const drainOf = ({ endpoint, standing }: ServiceEndpoint): DrainState | undefined => {
+    const [own, server] = [drainOfEndpoint(drains, endpoint), drainedServers.get(endpoint)];
+    if (own) return { target: endpoint, phase: own.status?.phase };
+    return server && standing !== "Ready" ? { target: server.metadata?.name ?? endpoint, phase: server.status?.drain?.phase } : undefined;
+  };
   const { rejected = [], rows = 0 } = service.pool?.status ?? {};
   const refused = rejected.filter((one) => one.rows);
   return (
     <Card title="Endpoints" actions={children} flush>
       {traffic.endpoints.length > 0 && (
-        <Listing items={traffic.endpoints} what="endpoints" text={({ endpoint, origin, standing }) => `${endpoint} ${origin} ${standing}`}>
+        <Listing items={traffic.endpoints} what="endpoints" text={({ endpoint, origin, standing, stats }) => `${endpoint} ${origin} ${standing} ${stats?.spec?.server ?? ""}`}>
           {(shown) => (
             <Table label="Endpoints" headings={["Endpoint", "Backend", "State", "Share of new sessions", ...NUMERIC, ""]} numeric={NUMERIC}>
               {shown.map((one) => (
-                <Row key={`${one.origin} ${one.endpoint}`} service={service} one={one} peers={traffic.endpoints} route={serving(traffic.stats)} active={traffic.active({ endpoint: one.endpoint })} drain={drainOfEndpoint(drains, one.endpoint)} />
+                <Row key={`${one.origin} ${one.endpoint}`} service={service} one={one} peers={traffic.endpoints} route={serving(traffic.stats)} active={traffic.active({ endpoint: one.endpoint })} drain={drainOf(one)} />
               ))}
             </Table>
           )}
@@ -57,16 +71,16 @@ export function ServiceEndpoints({ service, traffic, children }: { service: Serv
   );
 }
 
-function Row({ service, one, peers, route, active, drain }: { service: Service; one: ServiceEndpoint; peers: ServiceEndpoint[]; route: Serving; active: string; drain: Drain | undefined }) {
+function Row({ service, one, peers, route, active, drain }: { service: Service; one: ServiceEndpoint; peers: ServiceEndpoint[]; route: Serving; active: string; drain: DrainState | undefined }) {
   const { endpoint, stats } = one;
   const total = stats?.status?.total;
   const reason = reasonOf(one);
   return (
     <tr data-endpoint={endpoint}>
-      <td className="mono wraps socket">{endpoint}</td>
+      <td className="mono wraps socket">{withServer({ endpoint, server: stats?.spec?.server })}</td>
       <td className="wraps">{one.origin.split("/")[2]}</td>
       <td>
-        <EndpointBadges tableState={drain?.status?.phase === "Drained" ? "Drained" : one.standing} health={one.health} stats={stats} route={route} />
+        <EndpointBadges tableState={drain?.phase === "Drained" ? "Drained" : !drain && one.hasNoWeight ? "Weight 0" : one.standing} health={one.health} stats={stats} route={route} />
         {reason && (
           <div className="small quiet wraps" data-testid="reason">
             <Message text={reason} route={service.name} />
@@ -102,10 +116,10 @@ function Row({ service, one, peers, route, active, drain }: { service: Service; 
             </Badge>{" "}
           </>
         )}
-        {latency(responseOf(one))}
+        {percentile(responseOf(one))}
       </td>
       <td className="num">
-        <EndpointDrain endpoint={endpoint} drain={drain} />
+        <EndpointDrain endpoint={endpoint} namespace={service.route.metadata?.namespace} drained={drain?.target} />
       </td>
     </tr>
   );

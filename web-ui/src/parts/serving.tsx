@@ -52,7 +52,7 @@ export function EndpointBadges({ tableState, health, stats, route }: EndpointPro
   return (
     <div className="row tight">
       {!isCovered && (
-        <Badge tone={tableState === "Standby" ? "plain" : "warn"} dot>
+        <Badge tone={tableState === "Standby" || tableState === "Weight 0" ? "plain" : "warn"} dot>
           {tableState.toLowerCase()}
         </Badge>
       )}

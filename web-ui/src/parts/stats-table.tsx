@@ -1,7 +1,7 @@
 // The table of routes and endpoints, on the Statistics page and, with fewer columns, on the front page.
 import type { ReactNode } from "react";
 import type { TrafficStats } from "../api/types";
-import { bytes, count, latency, perSecond } from "../state/format";
+import { bytes, count, percentile, perSecond, withServer } from "../state/format";
 import { formatPlace } from "../state/route";
 import { serviceUrl } from "../state/services";
 import { serving } from "../state/serving";
@@ -52,16 +52,16 @@ export const COLUMNS: Column[] = [
   failures("resets", "Resets", "Sessions reset by the client or the endpoint", "resets"),
   numeric("in", "In", "Bytes from clients", (total) => total.bytesFromClient, bytes),
   numeric("out", "Out", "Bytes from endpoints, except with DirectReturn", (total) => total.bytesFromEndpoint, bytes),
-  numeric("response", "Response", "90th percentile of the time from a client’s last byte to the endpoint’s next", (total) => total.responseTime?.p90Microseconds, latency),
-  numeric("rtt", "RTT", "Median round-trip time to the endpoint", (total) => total.endpointRtt?.p50Microseconds, latency),
+  numeric("response", "Response", "90th percentile of the time from a client’s last byte to the endpoint’s next", (total) => total.responseTime?.p90Microseconds, percentile),
+  numeric("rtt", "RTT", "Median round-trip time to the endpoint", (total) => total.endpointRtt?.p50Microseconds, percentile),
   numeric("retransmits", "Retransmits", "TCP retransmissions after a loss between node and endpoint", (total) => total.endpointRetransmits),
-  numeric("clientRtt", "Client RTT", "90th percentile of the round-trip time to the clients", (total) => total.clientRtt?.p90Microseconds, latency),
-  numeric("p50", "Connect p50", "Median connect time in the last 5 to 10 minutes", (total) => total.connectTime?.p50Microseconds, latency),
-  numeric("p99", "Connect p99", "99th percentile of the connect time in the last 5 to 10 minutes", (total) => total.connectTime?.p99Microseconds, latency),
+  numeric("clientRtt", "Client RTT", "90th percentile of the round-trip time to the clients", (total) => total.clientRtt?.p90Microseconds, percentile),
+  numeric("p50", "Connect p50", "Median connect time in the last 5 to 10 minutes", (total) => total.connectTime?.p50Microseconds, percentile),
+  numeric("p99", "Connect p99", "99th percentile of the connect time in the last 5 to 10 minutes", (total) => total.connectTime?.p99Microseconds, percentile),
 ];
 
 function Name({ stats: { spec } }: { stats: TrafficStats }) {
-  if (spec?.endpoint) return <span className="mono">{spec.endpoint}</span>;
+  if (spec?.endpoint) return <span className="mono">{withServer(spec)}</span>;
   return (
     <>
       <a href={serviceUrl(spec?.route ?? "", spec?.routeKind)}>{spec?.route}</a> <span className="small quiet">{spec?.routeKind?.replace("Route", "") ?? spec?.protocol}</span>

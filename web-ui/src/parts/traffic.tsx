@@ -5,7 +5,7 @@ import type { TrafficStats } from "../api/types";
 import { count, counted, perSecond, rate, share } from "../state/format";
 import { useNamespace } from "../state/objects";
 import { totalsSelector, usePolledList, useRouteStats, useTotals } from "../state/stats";
-import { busiestAfterProblems, chartData, groupByRoute, severity, throughput } from "../state/stats-table";
+import { activeSessions, busiestAfterProblems, chartData, groupByRoute, severity, throughput } from "../state/stats-table";
 import { NoServices } from "./add-service";
 import { Card, Fault, Segments, Stat, Warnings } from "./basics";
 import { Chart } from "./chart";
@@ -67,9 +67,9 @@ export function RouteProblems() {
   const { data, error } = useRouteStats(useNamespace(), false);
   const routes = useMemo(() => groupByRoute(data?.items ?? [], busiestAfterProblems), [data]);
   const problems = routes.filter(({ route }) => severity(route) > 0).length;
-  // The service with the most bytes may have few sessions.
-  const heaviest = routes.reduce((most, one) => (throughput(one.route) > throughput(most?.route ?? {}) ? one : most), routes[0]);
-  const shown = routes.filter((one, index) => one === heaviest || index < Math.min(MAX_ROUTES, Math.max(MIN_ROUTES, problems + BUSIEST)));
+  // The services with the most bytes or open sessions may have few new ones.
+  const leaders = [throughput, activeSessions].map((figure) => routes.reduce((most, one) => (figure(one.route) > figure(most?.route ?? {}) ? one : most), routes[0]));
+  const shown = routes.filter((one, index) => leaders.includes(one) || index < Math.min(MAX_ROUTES, Math.max(MIN_ROUTES, problems + BUSIEST)));
   return (
     <Card title="Services, problems and busiest first" flush actions={<a href="#/services">{shown.length < routes.length ? `all ${count(routes.length)} services` : "all services"}</a>}>
       <Fault error={error} what="Failed to load the routes’ statistics." />

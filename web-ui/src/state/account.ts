@@ -1,6 +1,6 @@
 // Who is signed in. The token is shown to the node once, and a cookie that no script can read stands for it from then on.
 import { ApiError, ask } from "../api/http";
-import { chooseNamespace } from "./objects";
+import { chooseNamespace, namespaceStore } from "./objects";
 import { forgetOthers } from "./remembered";
 import { finishSignIn } from "./sso";
 import { Store } from "./store";
@@ -9,11 +9,13 @@ import { formatPlace, parsePlace } from "./route";
 export type Account =
   | { state: "asking" }
   | { state: "out"; why?: string }
-  | { state: "in"; user: string; groups: string[]; ends?: string };
+  | { state: "in"; user: string; groups: string[]; namespaces: string[]; ends?: string };
 
 interface Who {
   user: string;
   groups: string[];
+  /** The only namespaces in which the user has a role; absent with a role in the whole cluster. */
+  namespaces?: string[];
   ends?: string;
 }
 
@@ -88,7 +90,9 @@ async function isKnown(): Promise<boolean> {
 function take(who: Who): void {
   // Somebody else may have signed in on another tab.
   if (forgetOthers(who.user)) return location.reload();
-  account.set({ state: "in", user: who.user, groups: who.groups, ...(who.ends ? { ends: who.ends } : {}) });
+  const { namespaces = [] } = who;
+  if (namespaces.length > 0 && !namespaces.includes(namespaceStore.get() ?? "")) chooseNamespace(namespaces[0]);
+  account.set({ state: "in", user: who.user, groups: who.groups, namespaces, ...(who.ends ? { ends: who.ends } : {}) });
   void renewPass();
 }
 

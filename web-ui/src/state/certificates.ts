@@ -3,12 +3,13 @@ import type { Certificate, Gateway, ListenerSet } from "../api/types";
 
 const WARNING_SECONDS = 30 * 86_400;
 
-export type Validity = "invalid" | "expired" | "expiring" | "unknown" | "valid";
+export type Validity = "invalid" | "expired" | "not valid yet" | "expiring" | "unknown" | "valid";
 
 /** `left` is the time to expiry in seconds. It is -Infinity without a date, so that such certificates sort first. */
 export function validity({ status }: Certificate, nowMs: number): { state: Validity; left: number } {
   if (!status?.notAfter) return { state: status?.error ? "invalid" : "unknown", left: -Infinity };
   const left = (Date.parse(status.notAfter) - nowMs) / 1000;
+  if (status.notBefore && Date.parse(status.notBefore) > nowMs) return { state: "not valid yet", left };
   return { state: left < 0 ? "expired" : left < WARNING_SECONDS ? "expiring" : "valid", left };
 }
 

@@ -1,4 +1,5 @@
 // The fields of the Expose form, as an ExposedService and as a `guideway expose` command. The API validates them.
+import { parse, stringify } from "yaml";
 import { resources } from "../api/resources";
 import type { ExposedService } from "../api/types";
 import { CHECK_TYPES, settingOf } from "./field-table";
@@ -29,6 +30,12 @@ export interface ExposeForm {
   affinity: "" | "ClientIP";
   affinityGroup: string;
   idleTimeout: string;
+  proxyProtocol: string;
+  certificate: string;
+  redirectToHTTPS: "" | "yes";
+  /** Further settings of the two policies, as YAML. */
+  clientPolicy: string;
+  backendPolicy: string;
 }
 
 export const FORWARDING_MODES: [string, string][] = [["", "the pool’s, or Proxy"], ...settingOf("BackendTrafficPolicy", "forwarding.mode").values.map((mode): [string, string] => [mode, mode])];
@@ -36,7 +43,7 @@ export const FORWARDING_MODES: [string, string][] = [["", "the pool’s, or Prox
 /** The label of the check's argument, for the checks that have one. */
 export const ARGUMENTS: Record<string, string | undefined> = { HTTP: "Path", HTTPS: "Path", DNS: "Zone", GRPC: "gRPC service" };
 
-export const emptyForm = (namespace: string): ExposeForm => ({ name: "", namespace, protocol: "", ports: "", endpoints: "", standby: "", hostnames: "", addresses: "", allow: "", check: "", argument: "", forwarding: "", affinity: "", affinityGroup: "", idleTimeout: "" });
+export const emptyForm = (namespace: string): ExposeForm => ({ name: "", namespace, protocol: "", ports: "", endpoints: "", standby: "", hostnames: "", addresses: "", allow: "", check: "", argument: "", forwarding: "", affinity: "", affinityGroup: "", idleTimeout: "", proxyProtocol: "", certificate: "", redirectToHTTPS: "", clientPolicy: "", backendPolicy: "" });
 
 export const list = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean);
 const isPort = (text: string): boolean => /^\d+$/.test(text) && Number(text) >= 1 && Number(text) <= 65_535;
@@ -44,6 +51,9 @@ const isIPv4 = (text: string): boolean => /^((25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)(\
 
 /** An entry of a Backend's `spec.endpoints`. The API validates the inside of an IPv6 address. */
 export function endpoint(text: string): object | undefined {
+  const [, server, rest] = /^([^=]+)=([^=]+)$/.exec(text) ?? [];
+  const named = rest && endpoint(rest);
+  if (named) return { ...named, server };
   const [, ipv6, host = "", digits = ""] = /^(?:\[([\da-f.]*:[\da-f:.]+)\]|([\w.-]+)):(\d+)$/i.exec(text) ?? [];
   if (!isPort(digits)) return undefined;
   const port = Number(digits);
@@ -52,7 +62,28 @@ export function endpoint(text: string): object | undefined {
   return /[a-z]/i.test(host) ? { hostname: host, port } : undefined;
 }
 
-type Value = string | boolean | (string | number)[] | null;
+type Settings = { [field: string]: unknown };
+type Value = string | boolean | (string | number)[] | Settings | null;
+
+const isSettings = (value: unknown): value is Settings => typeof value === "object" && value !== null && !Array.isArray(value);
+
+/** Text that is no YAML object is sent as it is, and the API says what it needs. */
+function settingsOf(text: string): Value {
+  if (text.trim() === "") return null;
+  try {
+    const settings: unknown = parse(text);
+    return isSettings(settings) ? settings : text;
+  } catch {
+    return text;
+  }
+}
+
+/** The merge patch that turns `before` into `after`: a removed setting is null. */
+function withRemovals(after: Settings, before: unknown): Settings {
+  const old = isSettings(before) ? before : {};
+  const kept = Object.entries(after).map(([field, value]): [string, unknown] => [field, isSettings(value) ? withRemovals(value, old[field]) : value]);
+  return Object.fromEntries([...Object.keys(old).map((field): [string, unknown] => [field, null]), ...kept]);
+}
 
 /** Every field that the form shows, with null for an empty one. */
 function valuesOf(form: ExposeForm): Record<string, Value> {
@@ -71,6 +102,11 @@ function valuesOf(form: ExposeForm): Record<string, Value> {
     affinity: form.affinity ? true : null,
     affinityGroup: (form.affinity && form.affinityGroup.trim()) || null,
     idleTimeout: form.idleTimeout.trim() || null,
+    proxyProtocol: form.proxyProtocol || null,
+    certificate: (form.protocol === "TLS" && form.certificate.trim()) || null,
+    redirectToHTTPS: form.redirectToHTTPS ? true : null,
+    clientPolicy: settingsOf(form.clientPolicy),
+    backendPolicy: settingsOf(form.backendPolicy),
   };
 }
 
@@ -78,7 +114,8 @@ function valuesOf(form: ExposeForm): Record<string, Value> {
 export function specOf(form: ExposeForm, loaded = emptyForm("")): Record<string, Value> {
   const before = valuesOf(loaded);
   const isRequired = (field: string) => ["ports", "protocol", "endpoints", "hostnames"].includes(field);
-  return Object.fromEntries(Object.entries(valuesOf(form)).filter(([field, value]) => String(value) !== String(before[field]) && (value !== null || !isRequired(field))));
+  const changed = Object.entries(valuesOf(form)).filter(([field, value]) => JSON.stringify(value) !== JSON.stringify(before[field]) && (value !== null || !isRequired(field)));
+  return Object.fromEntries(changed.map(([field, value]) => [field, isSettings(value) ? withRemovals(value, before[field]) : value]));
 }
 
 export function formOf({ metadata, spec = {} }: ExposedService): ExposeForm {
@@ -99,10 +136,15 @@ export function formOf({ metadata, spec = {} }: ExposedService): ExposeForm {
     affinity: spec.affinity ? "ClientIP" : "",
     affinityGroup: spec.affinityGroup ?? "",
     idleTimeout: spec.idleTimeout ?? "",
+    proxyProtocol: spec.proxyProtocol ?? "",
+    certificate: spec.certificate ?? "",
+    redirectToHTTPS: spec.redirectToHTTPS ? "yes" : "",
+    clientPolicy: spec.clientPolicy ? stringify(spec.clientPolicy) : "",
+    backendPolicy: spec.backendPolicy ? stringify(spec.backendPolicy) : "",
   };
 }
 
-const FLAGS: Record<string, string | undefined> = { ports: "port", endpoints: "to", hostnames: "sni", addresses: "address", affinityGroup: "affinity-group", idleTimeout: "idle-timeout" };
+const FLAGS: Record<string, string | undefined> = { ports: "port", endpoints: "to", hostnames: "sni", addresses: "address", affinityGroup: "affinity-group", idleTimeout: "idle-timeout", proxyProtocol: "proxy-protocol", redirectToHTTPS: "redirect-to-https", clientPolicy: "client-policy", backendPolicy: "backend-policy" };
 
 /** The command that sends the same request. */
 export function exposeCommand(form: ExposeForm, loaded: ExposeForm | undefined, force: boolean): string {
@@ -110,6 +152,7 @@ export function exposeCommand(form: ExposeForm, loaded: ExposeForm | undefined, 
   const flags = entries.flatMap(({ flag, value }) => {
     if (flag === "protocol") return value === "UDP" ? ["--udp"] : [];
     if (value === true) return [`--${flag}`];
+    if (isSettings(value)) return [`--${flag} ${word(JSON.stringify(value))}`];
     return value === null ? [] : [flag === "port" ? String(value) : value].flat().map((one) => `--${flag} ${word(String(one))}`);
   });
   const reset = entries.flatMap(({ flag, value }) => (value === null ? flag : []));

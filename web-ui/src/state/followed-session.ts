@@ -32,6 +32,7 @@ const isNotFound = (error: unknown): boolean => error instanceof ApiError && err
 
 export function useFollowedSession(namespace: string, name: string) {
   const samples = useRef<Sample[]>([]);
+  const isClosed = useRef<string>(undefined);
   const found = useQuery({
     queryKey: ["session", namespace, name],
     queryFn: async ({ signal }) => {
@@ -40,7 +41,8 @@ export function useFollowedSession(namespace: string, name: string) {
       samples.current = [...earlier.slice(-5), sample];
       return { ...sample, rates: ratesOf(earlier, sample) };
     },
-    refetchInterval: ({ state }) => (isNotFound(state.error) ? false : EVERY),
+    // A node that has only stalled comes back with its sessions.
+    refetchInterval: () => (isClosed.current === name ? false : EVERY),
     retry: false,
   });
   const ended = isNotFound(found.error);
@@ -52,13 +54,14 @@ export function useFollowedSession(namespace: string, name: string) {
     queryFn: async ({ signal }) => {
       const first = async <T>(at: string, fieldSelector: string) => (await ask<List<T>>(at, { query: { fieldSelector }, signal })).body.items[0];
       const closed = await first<ClosedSession>(collection(resources.closedSession, namespace), `spec.session=${name}`);
+      if (closed) isClosed.current = name;
       const same = spec && `spec.client=${spec.client},spec.protocol=${spec.protocol},spec.route=${spec.route ?? ""}`;
       return { closed, successor: !closed && same && spec.route ? await first<Session>(collection(resources.session, namespace), same) : undefined };
     },
   });
-  const successor = after.data?.successor?.metadata?.name;
+  const successor = (ended ? after.data : undefined)?.successor?.metadata?.name;
   useEffect(() => {
-    if (successor) location.replace(formatPlace(["sessions", namespace, successor]));
-  }, [namespace, successor]);
+    if (successor && successor !== name) location.replace(formatPlace(["sessions", namespace, successor]));
+  }, [name, namespace, successor]);
   return { found, ended, closed: after.data?.closed };
 }

@@ -31,6 +31,13 @@ export function latency(microseconds: number | undefined): string {
   return microseconds < 999_500 ? `${SIGNIFICANT.format(microseconds / 1000)} ms` : `${SIGNIFICANT.format(microseconds / 1e6)} s`;
 }
 
+/** A percentile, which the API gives as the upper bound of a histogram's bucket. Buckets are up to a quarter wide. */
+export function percentile(microseconds: number | undefined): string {
+  if (microseconds === undefined) return "–";
+  const step = 10 ** Math.max(0, Math.floor(Math.log10(microseconds)) - 1);
+  return `≤ ${latency(Math.ceil(microseconds / step) * step)}`;
+}
+
 export function counted(value: number, one: string, many = `${one}s`): string {
   return `${count(value)} ${value === 1 ? one : many}`;
 }
@@ -86,3 +93,6 @@ const SHORT = new Intl.DateTimeFormat("en-GB", { hour: "2-digit", minute: "2-dig
 
 /** The time of day, where the zone is said elsewhere. */
 export const clock = (milliseconds: number): string => SHORT.format(milliseconds);
+
+/** An endpoint after the name of its server, as `guideway expose --to` takes it. */
+export const withServer = (of: { endpoint?: string | undefined; server?: string | undefined } | undefined): string | undefined => (of?.server ? `${of.server}=${of.endpoint}` : of?.endpoint);

@@ -9,13 +9,13 @@ export interface ListPage<T> {
   matches: number;
 }
 
-/** Keeps the items whose text has every word of `search`, in any case. */
-export function searched<T>(items: T[], search: string, textOf: (item: T) => string): T[] {
+/** Keeps the items whose text has every word of `search`, in any case, or that match it in another way. */
+export function searched<T>(items: T[], search: string, textOf: (item: T) => string, matches?: (item: T, word: string) => boolean): T[] {
   const words = search.toLowerCase().split(/\s+/).filter(Boolean);
   if (words.length === 0) return items;
   return items.filter((item) => {
     const text = textOf(item).toLowerCase();
-    return words.every((word) => text.includes(word));
+    return words.every((word) => text.includes(word) || matches?.(item, word));
   });
 }
 

@@ -40,6 +40,8 @@ export interface Opened {
   key: string;
   text: string;
   version: string | undefined;
+  /** Further edits are compared with the stored object, whatever has happened to it. */
+  follows?: boolean;
 }
 
 const keyOf = (resource: Resource, name: string, namespace: string | undefined): string => `${resource.kind} ${namespace ? `${namespace}/` : ""}${name}`;
@@ -48,6 +50,7 @@ const keyOf = (resource: Resource, name: string, namespace: string | undefined):
 export function parse(text: string, namespace: string): Parsed {
   const parts: Part[] = [];
   const faults: string[] = [];
+  const manifests: Thing[] = [];
   for (const document of parseAllDocuments(text)) {
     if (document.errors.length > 0) {
       faults.push(...document.errors.map((error) => error.message.split("\n")[0] ?? error.message));
@@ -62,7 +65,11 @@ export function parse(text: string, namespace: string): Parsed {
       continue;
     }
     if (manifest === null || manifest === undefined) continue;
-    if (typeof manifest !== "object" || Array.isArray(manifest)) {
+    const { items } = manifest as { items?: unknown };
+    manifests.push(...(manifest.kind?.endsWith?.("List") && Array.isArray(items) ? (items as Thing[]) : [manifest]));
+  }
+  for (const manifest of manifests) {
+    if (typeof manifest !== "object" || manifest === null || Array.isArray(manifest)) {
       faults.push("a document must be one object, with apiVersion, kind and metadata");
       continue;
     }
@@ -121,6 +128,8 @@ export class PartlyApplied extends Error {
 interface Written extends WriteResult {
   /** What each object has become, by the key of its part. */
   objects: Map<string, Thing>;
+  /** What the set has written or deleted. */
+  written?: Part[];
   /** Whether the edited object needs a PUT. */
   replaces?: boolean;
 }
@@ -136,6 +145,7 @@ async function write(parts: Part[], namespace: string, edited: Opened | undefine
   const whole = parts.find((part) => part.key === edited?.key);
   const before = whole && (await stored(whole, trying));
   if (!whole || !before || !edited) return submit(parts);
+  if (edited.follows) edited = opened(edited.key, before);
   if (!edited.version) throw new Error(`${whole.key} was created after you opened the form. Reopen it to load the current settings.`);
 
   const { managedFields = [] } = before.metadata as { managedFields?: ManagedFields[] };
@@ -181,8 +191,10 @@ async function applySet(parts: Part[], deleted: Part[], namespace: string, confi
   try {
     const deletions = deleted.map(({ manifest: { apiVersion, kind }, name, namespace }) => ({ apiVersion, kind, metadata: { name, namespace } }));
     const result = await submitChangeSet({ objects: parts.map((part) => part.manifest), ...(deletions.length > 0 && { deletions }), confirmWithin }, namespace, options);
-    const objects = new Map(parts.map((part, index) => [part.key, result.objects?.[index]?.object ?? part.manifest]));
-    return { ...result, objects, warnings: result.warnings.map((text) => located(text, parts)) };
+    // An ExposedService comes back as the objects that it stands for.
+    const written = (result.objects ?? []).flatMap(({ object, result }) => parse(JSON.stringify(object), namespace).parts.map((part) => ({ part, isDeleted: result === "Deleted" })));
+    const objects = new Map(written.filter(({ isDeleted }) => !isDeleted).map(({ part }) => [part.key, part.manifest]));
+    return { ...result, objects, written: written.map(({ part }) => part), warnings: result.warnings.map((text) => located(text, parts)) };
   } catch (error) {
     if (!(error instanceof ApiError) || !error.status) throw error;
     const { message = "", details } = error.status;
@@ -215,12 +227,14 @@ export function compared(part: Part, was: Thing | undefined, becomes: Thing | un
   return { part, is: !becomes ? "deleted" : !was ? "new" : differs(lines) ? "changed" : "same", becomes, lines };
 }
 
+export const isService = ({ resource }: Part): boolean => resource.kind === "ExposedService";
+
 /** What would become of the parts. Fails if any of them would be refused. */
 export async function attempt(parts: Part[], namespace: string, edited: Opened | undefined, signal: AbortSignal, writer = EDITOR): Promise<Attempt> {
-  const before = new Map<string, Thing | undefined>();
-  for (const part of parts) before.set(part.key, await stored(part, signal));
-  const { objects, ...result } = await write(parts, namespace, edited, writer, signal);
-  const all = parts.map((part) => compared(part, before.get(part.key), objects.get(part.key)));
+  const { objects, written = [], ...result } = await write(parts, namespace, edited, writer, signal);
+  const shown = parts.some(isService) ? written : parts;
+  const all: Tried[] = [];
+  for (const part of shown) all.push(compared(part, await stored(part, signal), objects.get(part.key)));
   return { all, ...result };
 }
 
@@ -228,5 +242,5 @@ export async function attempt(parts: Part[], namespace: string, edited: Opened |
 export async function apply(parts: Part[], namespace: string, edited: Opened | undefined, writer = EDITOR): Promise<WriteResult & { opened: Opened | undefined }> {
   const { objects, ...result } = await write(parts, namespace, edited, writer);
   const object = edited && objects.get(edited.key);
-  return { ...result, opened: object ? opened(edited.key, object) : edited };
+  return { ...result, opened: object ? { ...opened(edited.key, object), follows: true } : edited };
 }

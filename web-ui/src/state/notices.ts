@@ -10,6 +10,8 @@ export interface Notice {
   messages: string[];
   /** The revision to offer a rollback of. */
   revision?: number | undefined;
+  /** A rollout that has failed, which a later change may correct. */
+  failedRollout?: object | undefined;
 }
 
 export const notices = new Store<Notice[]>([]);
@@ -34,5 +36,11 @@ export function notify(notice: Notice): () => void {
 export function markUndone(revision: number): void {
   undone.add(revision);
   notices.set(notices.get().filter((notice) => notice.revision !== revision));
+  markChanged();
+}
+
+/** The cluster is back at a revision, so the results of the later ones no longer hold. */
+export function markRolledBack(to: number): void {
+  for (const { revision = 0 } of notices.get()) if (revision > to) markUndone(revision);
   markChanged();
 }

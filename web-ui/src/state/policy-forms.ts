@@ -7,26 +7,42 @@ import { socket } from "./topology";
 const ACTIVE = "healthCheck.active";
 const backend = fieldsOf("Backend");
 const client = fieldsOf("ClientTrafficPolicy");
-/** The types that `tls` makes run over TLS. */
-const OVER_TLS = ["TCP", "HTTP", "GRPC", "Galera", "Redis", "MQTT", "SMTP"];
+/** The types that `tls` makes run over TLS. For HTTP, that is the choice HTTPS. */
+const OVER_TLS = ["TCP", "GRPC", "Galera", "Redis", "MQTT", "SMTP"];
+const UNVERIFIED = {};
+
+function probeOf(spec: Spec): string {
+  const type = get(spec, ACTIVE) ? String(get(spec, `${ACTIVE}.type`) ?? "TCP") : "";
+  return type === "HTTP" && get(spec, `${ACTIVE}.tls`) ? "HTTPS" : type;
+}
 
 const probe: Field = {
   label: "Active check",
   hint: "The protocol of the probes.",
-  options: [["", "none"], ...CHECK_TYPES.map((type): [string, string] => [type, type])],
-  read: (spec) => (get(spec, ACTIVE) ? String(get(spec, `${ACTIVE}.type`) ?? "TCP") : ""),
-  write(spec, type) {
-    if (!type) return set(spec, ACTIVE, undefined);
-    const before = get(spec, `${ACTIVE}.type`);
+  options: [["", "none"], ...[...CHECK_TYPES, "HTTPS"].map((type): [string, string] => [type, type])],
+  read: probeOf,
+  write(spec, chosen) {
+    if (!chosen) return set(spec, ACTIVE, undefined);
+    const [before, type] = [probeOf(spec), chosen === "HTTPS" ? "HTTP" : chosen];
     set(spec, `${ACTIVE}.type`, type);
     // The API refuses the settings of another type.
     if (type !== before) for (const name of ["secretRef", "role"]) set(spec, `${ACTIVE}.${name}`, undefined);
-    const keepsTls = OVER_TLS.includes(type) && before !== "TLS";
+    const keepsTls = chosen === "HTTPS" || (OVER_TLS.includes(type) && OVER_TLS.includes(before));
     for (const other of CHECK_TYPES) if (other !== type && !(other === "TLS" && keepsTls)) set(spec, `${ACTIVE}.${other.toLowerCase()}`, undefined);
+    if (chosen === "HTTPS" && !get(spec, `${ACTIVE}.tls`)) set(spec, `${ACTIVE}.tls`, UNVERIFIED);
   },
 };
 
-const ofProbe = (field: Field, type?: string): Field => ({ ...field, when: (values) => (type ? values[probe.label] === type : values[probe.label] !== "") });
+const overTls: Field = {
+  label: "Over TLS",
+  hint: "A new setting accepts any certificate.",
+  options: [["", "no"], ["yes", "yes"]],
+  when: (values) => OVER_TLS.includes(values[probe.label] ?? ""),
+  read: (spec) => (get(spec, `${ACTIVE}.tls`) && OVER_TLS.includes(probeOf(spec)) ? "yes" : ""),
+  write: (spec, text) => set(spec, `${ACTIVE}.tls`, text ? UNVERIFIED : undefined),
+};
+
+const ofProbe = (field: Field, type?: string): Field => ({ ...field, when: (values) => (type ? values[probe.label]?.replace("HTTPS", "HTTP") === type : values[probe.label] !== "") });
 
 function payload(name: string, label: string, hint: string): Field {
   const path = `${ACTIVE}.udp.${name}`;
@@ -35,6 +51,7 @@ function payload(name: string, label: string, hint: string): Field {
 
 const health: Field[] = [
   probe,
+  overTls,
   ofProbe(backend.text(`${ACTIVE}.http.path`, "Path"), "HTTP"),
   ofProbe(backend.text(`${ACTIVE}.dns.name`, "Zone"), "DNS"),
   ofProbe(backend.text(`${ACTIVE}.tls.hostname`, "Server name", "Sent as SNI."), "TLS"),

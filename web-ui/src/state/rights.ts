@@ -1,12 +1,9 @@
 // What the signed-in user may do. The server decides at each request; this is so that nothing is offered in vain.
-import { useQuery } from "@tanstack/react-query";
+import { useQueries, useQuery } from "@tanstack/react-query";
+import { isAllowed } from "../api/access";
 import { ask } from "../api/http";
-import { type Resource, resources } from "../api/resources";
+import { type Resource, discover, resources } from "../api/resources";
 import type { Revision } from "../api/types";
-
-interface AccessReview {
-  status?: { allowed?: boolean };
-}
 
 export type Verb = "create" | "update" | "patch" | "delete" | "deletecollection" | "get" | "list" | "watch";
 
@@ -15,25 +12,13 @@ interface RulesReview {
 }
 
 const WRITES = ["*", "create", "patch", "update"];
-/** What everybody may create who has signed in: it is asked, or asks for a right for each object in it. */
-const ASKED = /reviews$|^changesets$|^packettraces$|^rollbacks$|^confirmations$|^switchovers$/;
 
-/** The resources that the role `operator` writes. None of them is configuration. */
-const OPERATIONS = /^(drains|bans|rebalances|floatingaddresses)$/;
+/** The kinds that can be applied; undefined until the API has named them. */
+export const useWritableKinds = (): Resource[] | undefined => useQuery({ queryKey: ["discovery"], staleTime: Infinity, queryFn: discover }).data;
 
 /** Whether one may write anything in a namespace; undefined while it is not known. */
-export const useMayWrite = (namespace?: string): boolean | undefined => useWritable(namespace)?.some((name) => !ASKED.test(name));
-
-export const useMayConfigure = (namespace?: string): boolean | undefined => useWritable(namespace)?.some((name) => !ASKED.test(name) && !OPERATIONS.test(name));
-
-/** Returns whether the user may confirm or undo revisions. Without a right to configure, only those that change nothing but Drains. */
-export function useMayRevert(namespace?: string): (revisions: Revision[]) => boolean {
-  const mayConfigure = useMayConfigure(namespace);
-  const mayDrain = useWritable(namespace)?.includes("drains") === true;
-  return (revisions) => mayConfigure === true || (mayDrain && revisions.every(({ spec }) => spec?.changes?.every(({ kind }) => kind === "Drain")));
-}
-
-function useWritable(namespace = "default"): string[] | undefined {
+export function useMayWrite(namespace = "default"): boolean | undefined {
+  const kinds = useWritableKinds();
   const { data } = useQuery({
     queryKey: ["may-write", namespace],
     staleTime: 60_000,
@@ -44,27 +29,32 @@ function useWritable(namespace = "default"): string[] | undefined {
       return rules.filter((rule) => rule.verbs.some((verb) => WRITES.includes(verb))).flatMap((rule) => rule.resources ?? []);
     },
   });
-  return data;
+  return kinds && data?.some((name) => name === "*" || kinds.some(({ plural }) => plural === name));
 }
 
-/** Asks the server whether one may. */
-export async function askMay(verb: Verb, resource: Resource, namespace: string | undefined, signal: AbortSignal): Promise<boolean> {
-  const attributes = { verb, group: resource.group, resource: resource.plural, ...(namespace ? { namespace } : {}) };
-  const body = { apiVersion: "authorization.k8s.io/v1", kind: "SelfSubjectAccessReview", spec: { resourceAttributes: attributes } };
-  const answer = await ask<AccessReview>("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", { method: "POST", body, signal });
-  return answer.body.status?.allowed === true;
+/** The verb that undoes a change. */
+const UNDOING: Record<string, Verb | undefined> = { Created: "delete", Deleted: "create" };
+
+/** Returns whether the user may confirm or undo some of these revisions, which needs the right to write each of their objects. */
+export function useMayRevert(all: Revision[]): (revisions: Revision[]) => boolean {
+  const kinds = useWritableKinds();
+  const needsOf = ({ spec }: Revision) => (spec?.changes ?? []).map(({ action = "", kind, namespace }) => ({ verb: UNDOING[action] ?? "patch", resource: kinds?.find((one) => one.kind === kind), namespace }));
+  const needs = new Map(all.flatMap(needsOf).flatMap(({ verb, resource, namespace }) => (resource ? [mayQuery(verb, resource, namespace)] : [])).map((query) => [String(query.queryKey), query]));
+  const answers = useQueries({ queries: [...needs.values()] });
+  const allowed = new Set([...needs.keys()].filter((_, index) => answers[index]?.data));
+  return (revisions) => revisions.flatMap(needsOf).every(({ verb, resource, namespace }) => resource && allowed.has(String(mayQuery(verb, resource, namespace).queryKey)));
+}
+
+export const askMay = (verb: Verb, { group, plural }: Resource, namespace: string | undefined, signal: AbortSignal, subresource?: string): Promise<boolean> =>
+  isAllowed({ verb, group, resource: plural, subresource, namespace }, { signal });
+
+function mayQuery(verb: Verb, resource: Resource, namespace?: string, subresource?: string) {
+  const place = resource.namespaced ? namespace : undefined;
+  return { queryKey: ["may", verb, resource.group, resource.plural, place ?? "", subresource], staleTime: 60_000, queryFn: ({ signal }: { signal: AbortSignal }) => askMay(verb, resource, place, signal, subresource) };
 }
 
 /** Whether one may; undefined while it is not known. */
-export function useMay(verb: Verb, resource: Resource, namespace?: string): boolean | undefined {
-  const place = resource.namespaced ? namespace : undefined;
-  const { data } = useQuery({
-    queryKey: ["may", verb, resource.group, resource.plural, place ?? ""],
-    staleTime: 60_000,
-    queryFn: ({ signal }) => askMay(verb, resource, place, signal),
-  });
-  return data;
-}
+export const useMay = (verb: Verb, resource: Resource, namespace?: string, subresource?: string): boolean | undefined => useQuery(mayQuery(verb, resource, namespace, subresource)).data;
 
 /** Whether the user may create all the objects of a service; undefined while it is not known. */
 export function useMayExpose(namespace = "default"): boolean | undefined {

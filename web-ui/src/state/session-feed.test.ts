@@ -15,13 +15,14 @@ describe("rates", () => {
   it("are those between two looks", () => {
     expect(measured(row("a", 1_000, 100), row("a", 3_000, 2_100)).rate).toBe(1_000);
   });
-  it("are the mean of its life at the first look", () => {
-    expect(measured(undefined, row("a", 1_000, 100)).rate).toBe(7);
+  it("are the mean only of a session that has just begun", () => {
+    const rateAt = (status: object) => toRow({ ...session("a"), status: { bytesPerSecond: 7, ...status } }, 0).rate;
+    expect([{ ageSeconds: 1 }, { ageSeconds: 600 }, { ageSeconds: 600, idleSeconds: 60 }].map(rateAt)).toEqual([7, undefined, 0]);
     expect(measured(row("a", 1_000, 100), row("a", 1_100, 200)).rate).toBe(7);
   });
-  it("are what the server sorts by in the order of it", () => {
-    const rates = ["age", "-rate"].map((sort) => refreshed([row("a", 1_000, 100)], [row("a", 3_000, 2_100)], sort, 3_000)[0]?.rate);
-    expect(rates).toEqual([1_000, 7]);
+  it("put the session that is busiest now on top", () => {
+    const rows = refreshed([row("a", 1_000, 9_000), row("b", 1_000, 100)], [row("a", 3_000, 9_000), row("b", 3_000, 2_100)], "-rate", 3_000);
+    expect(rows.map(({ name, rate }) => [name, rate])).toEqual([["b", 1_000], ["a", 0]]);
   });
 });
 
@@ -134,11 +135,11 @@ describe("a feed that somebody looks at", () => {
     vi.unstubAllGlobals();
   });
 
-  it("stays as it is while they look further down, and goes on at the top", async () => {
+  it("keeps its rows and updates their figures while they look further down", async () => {
     await look("");
     feed.see(150);
     await feed.loadMore();
-    expect([feed.store.get().rows.length, await next()]).toEqual([1_200, 0]);
+    expect([feed.store.get().rows.length, await next(), feed.store.get().rows[150]?.received]).toEqual([1_200, 1, 1]);
     feed.see(30);
     expect(await next()).toBe(2);
   });

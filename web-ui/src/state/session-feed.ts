@@ -1,7 +1,7 @@
 // The table of sessions: pages that the server filters and sorts, kept live by a watch of what opens and closes.
 //
 // A watch of sessions tells no figures, since every byte changes them: those of the rows in sight are listed again every few
-// seconds. Who looks further down than the first page keeps the order as it is, and learns of closings alone.
+// seconds. Who looks further down than the first page keeps the order as it is.
 import { ask } from "../api/http";
 import { collection, resources } from "../api/resources";
 import type { List, Session } from "../api/types";
@@ -20,6 +20,7 @@ export interface Row {
   listener: string;
   route: string;
   endpoint: string;
+  server?: string | undefined;
   state: string;
   why: string;
   sni: string;
@@ -30,9 +31,10 @@ export interface Row {
   forwarding?: string | undefined;
   /** Whether it would survive the loss of its node; absent once it is closed. */
   survival?: NonNullable<Session["status"]>["survival"];
-  /** Bytes a second: between the last two looks, or on average since it was accepted. Always the latter in the order of it, since
-   * the server sorts by that. */
-  rate: number;
+  /** Bytes a second between the last two looks; undefined until that is known. */
+  rate: number | undefined;
+  /** The `continue` token with which its page is read. */
+  page?: string | undefined;
   age: number;
   idle: number;
   /** Only a watch has told of it, at its very start, so its figures say nothing yet. */
@@ -90,6 +92,7 @@ export function toRow(session: Session, at: number): Row {
     listener: `${spec?.listener?.gateway ?? ""}/${spec?.listener?.name ?? ""}`,
     route: spec?.route ?? "",
     endpoint: spec?.endpoint ?? "",
+    server: spec?.server,
     state: status?.state ?? "",
     why: status?.choice?.reason ?? "",
     sni: spec?.sni ?? "",
@@ -97,17 +100,18 @@ export function toRow(session: Session, at: number): Row {
     sent: status?.bytesFromEndpoint,
     forwarding: spec?.forwarding,
     survival: status?.survival,
-    rate: status?.bytesPerSecond ?? 0,
+    // The API has only the mean of its life.
+    rate: (status?.idleSeconds ?? 0) * 1000 >= REFRESH_EVERY ? 0 : (status?.ageSeconds ?? 0) * 1000 <= REFRESH_EVERY ? status?.bytesPerSecond : undefined,
     age: status?.ageSeconds ?? 0,
     idle: status?.idleSeconds ?? 0,
     at,
   };
 }
 
-/** The rate between two looks at a session; the mean of its life if they are too close. */
+/** The rate between two looks at a session, unless they are too close. */
 export function measured(before: Row | undefined, after: Row): Row {
   const elapsed = before ? (after.at - before.at) / 1000 : 0;
-  if (!before || before.isNew || elapsed < 2) return after;
+  if (!before || before.isNew || elapsed < 2) return { ...after, rate: after.rate ?? (before?.isNew ? undefined : before?.rate) };
   const passed = after.received + (after.sent ?? 0) - before.received - (before.sent ?? 0);
   return { ...after, rate: Math.max(0, Math.round(passed / elapsed)) };
 }
@@ -121,7 +125,8 @@ export function joined(before: Row[], page: Row[]): Row[] {
 /** The first page read anew: rows that closed a moment ago stay where they were. */
 export function refreshed(before: Row[], page: Row[], sort: string, now: number): Row[] {
   const known = new Map(before.map((row) => [row.name, row]));
-  const rows = page.map((row) => (sort.endsWith("rate") ? row : measured(known.get(row.name), row)));
+  const rows = page.map((row) => measured(known.get(row.name), row));
+  if (sort.endsWith("rate")) rows.sort((one, other) => ((one.rate ?? 1) - (other.rate ?? 1)) * (sort === "rate" ? 1 : -1));
   const listed = new Set(page.map((row) => row.name));
   before.forEach((row, index) => {
     if (row.closed !== undefined && now - row.at < CLOSED_FOR && !listed.has(row.name)) rows.splice(Math.min(index, rows.length), 0, row);
@@ -174,7 +179,7 @@ export class SessionFeed {
     this.#tell();
   }
 
-  /** Whether the rows in sight are none that are read anew: then all stay as they are. */
+  /** Whether the rows in sight are beyond the first page: then the order stays as it is. */
   get #isFar(): boolean {
     return this.#extended && this.#sight >= FIRST_PAGE - AHEAD;
   }
@@ -228,11 +233,14 @@ export class SessionFeed {
   async #page(limit: number, token?: string) {
     const { filter, sort } = this.wanted;
     const query = { fieldSelector: filter.fieldSelector || undefined, sortBy: sort, limit, continue: token };
-    const { body, warnings } = await ask<List<Session>>(this.#path, { query, signal: this.#abort.signal });
+    const list = (more: object = {}) => ask<List<Session>>(this.#path, { query: { ...query, ...more }, signal: this.#abort.signal });
+    // The server sorts by the mean rate, so those that are busy now may be on no early page.
+    const [{ body, warnings }, active] = await Promise.all([list(), sort === "-rate" && !token ? list({ maxIdle: `${REFRESH_EVERY}ms` }) : undefined]);
     const at = Date.now();
-    const rows = body.items.map((session) => toRow(session, at));
+    const sessions = new Map([...(active?.body.items ?? []), ...body.items].map((session) => [session.metadata?.name, session]));
+    const rows = [...sessions.values()].map((session): Row => ({ ...toRow(session, at), page: token }));
     const next = body.metadata?.continue || undefined;
-    return { rows, next, warnings, at, left: body.metadata?.remainingItemCount ?? 0 };
+    return { rows, next, warnings, at, total: body.items.length + (body.metadata?.remainingItemCount ?? 0) };
   }
 
   async #run(): Promise<void> {
@@ -277,11 +285,26 @@ export class SessionFeed {
     return isShort || rows.length > 2 * FIRST_PAGE || !this.wanted.filter.watchable;
   }
 
+  /** Reads the figures of the rows in sight again, and keeps their order. */
+  async #refreshInPlace(): Promise<void> {
+    if (!this.wanted.filter.watchable) return;
+    const tokens = new Set(this.store.get().rows.slice(Math.max(0, this.#sight - AHEAD), this.#sight + 1).map(({ page }) => page));
+    try {
+      const pages = await Promise.all([...tokens].map((token) => this.#page(NEXT_PAGE, token)));
+      const read = new Map(pages.flatMap(({ rows }) => rows).map((row) => [row.name, row]));
+      const update = (row: Row, now = read.get(row.name)) => (now && row.closed === undefined ? { ...measured(row, now), page: row.page } : row);
+      if (!this.#paused) this.#set({ rows: this.store.get().rows.map((row) => update(row)), at: Date.now(), state: this.#state });
+    } catch (error) {
+      this.#set({ state: "behind", error: error as Error });
+    }
+  }
+
   async #refresh(first = false): Promise<void> {
-    if (!first && (this.#paused || this.#loading || document.hidden || this.#isFar)) return;
+    if (!first && (this.#paused || this.#loading || document.hidden)) return;
+    if (!first && this.#isFar) return this.#refreshInPlace();
     this.#loading = true;
     try {
-      const page = await this.#page(first || this.#lacks() ? FIRST_PAGE : Math.min(FIRST_PAGE, this.#sight + 1));
+      const page = await this.#page(first || this.#lacks() || this.wanted.sort.endsWith("rate") ? FIRST_PAGE : Math.min(FIRST_PAGE, this.#sight + 1));
       const isPart = page.next !== undefined && page.rows.length < FIRST_PAGE;
       if (!isPart) {
         this.#next = page.next;
@@ -290,7 +313,7 @@ export class SessionFeed {
       const before = this.store.get().rows;
       this.#set({
         rows: refreshed(before, isPart ? joined(before, page.rows) : page.rows, this.wanted.sort, page.at),
-        total: page.rows.length + page.left,
+        total: page.total,
         more: this.#next !== undefined,
         state: this.#state,
         warnings: page.warnings,

@@ -43,3 +43,8 @@ describe("what a server has logged", () => {
     expect(parseFilter("survives=no port=5432")).toEqual({ fieldSelector: "status.survival.survives=false,spec.port=5432", watchable: false });
   });
 });
+
+it("takes values as the table shows them", () => {
+  expect(parseFilter("bytes>1.5 KiB").fieldSelector).toBe(parseFilter("bytes>1536").fieldSelector);
+  expect(parseFilter("bytes>1KiB").fieldSelector).toContain("1024");
+});

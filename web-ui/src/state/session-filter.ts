@@ -1,5 +1,5 @@
 // What people type to find sessions, made into what the API takes.
-import { CHOICES } from "./session-words";
+import { CHOICES, stateLabel } from "./session-words";
 
 /** Words of the filter, and the fields of the API. */
 const FIELDS: Record<string, string> = {
@@ -23,7 +23,9 @@ const FIELDS: Record<string, string> = {
 /** Fields that change while a session lives: they can only be compared, and no watch can select by them. */
 const MEASURED = ["age", "idle", "bytes"];
 const CHANGING = [...MEASURED, "state", "survives"];
-const ADDRESSES = ["client", "endpoint", "source", "address"];
+const ADDRESSES = ["client", "endpoint", "source", "address", "failed"];
+/** The headings of the table that are no field's name. */
+const HEADINGS: Record<string, string | undefined> = { proto: "protocol", chosen: "why" };
 const ANSWERS: Record<string, string | undefined> = { yes: "true", no: "false" };
 
 export const FILTER_WORDS = [...Object.keys(FIELDS), ...MEASURED];
@@ -41,7 +43,7 @@ export interface SessionFilter {
 export function parseFilter(text: string): SessionFilter {
   const terms: string[] = [];
   let watchable = true;
-  for (const word of text.split(/[\s,]+/).filter((part) => part !== "")) {
+  for (const word of wordsOf(text)) {
     const match = /^([a-z]+)(!=|=|>|<)(.+)$/i.exec(word);
     if (!match) {
       const client = asNetwork(word);
@@ -49,7 +51,8 @@ export function parseFilter(text: string): SessionFilter {
       terms.push(`${/^(\[.*\]|[\d.]*):\d+$/.test(client) ? "address" : "spec.client"}=${client}`);
       continue;
     }
-    const name = (match[1] ?? "").toLowerCase();
+    const typed = (match[1] ?? "").toLowerCase();
+    const name = HEADINGS[typed] ?? typed;
     const operator = match[2] ?? "=";
     const value = match[3] ?? "";
     const measured = MEASURED.includes(name);
@@ -60,14 +63,28 @@ export function parseFilter(text: string): SessionFilter {
     const field = measured ? name : FIELDS[name];
     if (!field) return { fieldSelector: "", watchable, fault: `“${name}” is not a filter field; use one of ${FILTER_WORDS.join(", ")}` };
     if (!measured && operator.match(/[<>]/)) return { fieldSelector: "", watchable, fault: `${name} takes = or !=` };
-    const meant = ADDRESSES.includes(name) ? (asNetwork(value) ?? value) : name === "why" ? choiceOf(value) : name === "survives" ? (ANSWERS[value] ?? value) : value;
-    terms.push(`${field}${operator}${meant.replace(/[\\,=]/g, "\\$&")}`);
+    terms.push(`${field}${operator}${valueOf(name, value).replace(/[\\,=]/g, "\\$&")}`);
   }
   return { fieldSelector: terms.join(","), watchable };
 }
 
-/** The API's name for a label of the column "Chosen by". */
-const choiceOf = (label: string): string => Object.keys(CHOICES).find((reason) => CHOICES[reason]?.label === label) ?? label;
+/** The terms of a filter. The table writes some values with a space: `1.5 KiB`, `5m 3s` and `round robin`. */
+export function wordsOf(text: string): string[] {
+  const spaced = /(?<=bytes[<>][\d.]+) (?=[KMGT]?i?B\b)|(?<=(?:age|idle)[<>][\ddhm]+) (?=\d+[hms]\b)|(?<==round) (?=robin)|(?<==least) (?=conn)|(?<==other) (?=node\b(?!=))|(?<==QUIC) (?=ID)/gi;
+  return text.replace(spaced, "").split(/[\s,]+/).filter(Boolean);
+}
+
+/** The API's form of a value, which may be written as the table shows it. */
+export function valueOf(name: string, value: string): string {
+  const isLabel = (label = "") => label.replaceAll(" ", "").toLowerCase() === value.toLowerCase();
+  if (ADDRESSES.includes(name)) return asNetwork(value) ?? value;
+  if (name === "why") return Object.keys(CHOICES).find((reason) => isLabel(CHOICES[reason]?.label)) ?? value;
+  if (name === "state") return ["Greeting", "HalfClosed"].find((state) => isLabel(stateLabel(state))) ?? value;
+  if (name === "survives") return ANSWERS[value] ?? value;
+  if (name === "protocol") return value.toUpperCase();
+  const [, amount, unit = ""] = (name === "bytes" && /^([\d.]+)(?:([KMGT])i)?B$/i.exec(value)) || [];
+  return amount ? String(Math.round(Number(amount) * 1024 ** (unit ? "KMGT".indexOf(unit.toUpperCase()) + 1 : 0))) : value;
+}
 
 /** An address, a network, or an address and port; the beginning of an IPv4 address is the network of all that begin so. */
 export function asNetwork(text: string): string | undefined {

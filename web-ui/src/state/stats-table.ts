@@ -39,10 +39,11 @@ export const byName: Order = (one, other) => NAMES.compare(nameOf(one), nameOf(o
 
 export const problemsFirst: Order = (one, other) => severity(other) - severity(one) || recentErrors(other) - recentErrors(one);
 
-const traffic = ({ status }: TrafficStats): number => (status?.total?.rates?.sessions ?? 0) + (status?.total?.activeSessions ?? 0);
+export const connectionRate = ({ status }: TrafficStats): number => status?.total?.rates?.sessions ?? 0;
+export const activeSessions = ({ status }: TrafficStats): number => status?.total?.activeSessions ?? 0;
 
 /** Problems first, then the most sessions, new and open, and then the most bytes. */
-export const busiestAfterProblems: Order = (one, other) => problemsFirst(one, other) || traffic(other) - traffic(one) || throughput(other) - throughput(one);
+export const busiestAfterProblems: Order = (one, other) => problemsFirst(one, other) || connectionRate(other) - connectionRate(one) || activeSessions(other) - activeSessions(one) || throughput(other) - throughput(one);
 
 /** Whether an endpoint takes at least three times as long as the median of the others, and 10 ms more. Times are in microseconds. */
 export function isSlow(own: number | undefined, others: (number | undefined)[]): boolean {

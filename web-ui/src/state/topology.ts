@@ -151,6 +151,7 @@ export const originOf = (ref: { kind?: string | undefined; namespace?: string | 
   `${ref.kind ?? "Service"}/${ref.namespace ?? namespace}/${ref.name}`;
 
 export interface EndpointShare {
+  hasNoWeight?: boolean;
   endpoint: string;
   origin: string;
   standing: string;
@@ -183,7 +184,8 @@ export function endpointShares(route: AnyRoute, pool: Pool, backends: Backend[])
       meant = 0;
     }
     const rows = one.rows ?? 0;
-    return { endpoint: one.endpoint ?? "", origin, standing: one.standing ?? "", actual: whole > 0 ? rows / whole : 0, rows, meant };
+    const hasNoWeight = one.standing !== "Ready" && (ref?.weight === 0 || weightsOf(origin, backends)?.get(one.endpoint ?? "") === 0);
+    return { endpoint: one.endpoint ?? "", origin, standing: one.standing ?? "", actual: whole > 0 ? rows / whole : 0, rows, meant, ...(hasNoWeight && { hasNoWeight }) };
   });
 }
 
