@@ -103,7 +103,7 @@ def handover_route() -> list[Json]:
 
 
 class Cluster:
-    """Three Guideway nodes that forward in both modes."""
+    """Three Guideway nodes. A subclass may configure them for something else than forwarding in both modes."""
 
     def __init__(self, topology: Topology, binary: str) -> None:
         self.topology, self.binary = topology, binary
@@ -113,7 +113,11 @@ class Cluster:
         admin = topology.directory / NODES[0] / "admin.kubeconfig"
         self.tls: ssl.SSLContext = kubeconfig.context(admin)  # type: ignore[no-untyped-call]
         wait("the nodes", lambda: [self.request(node, "/readyz") for node in NODES])
-        topology.shell("endpoint", command(binary, "endpoint-config", "--address", VIP["DirectReturn"]))
+        self.configure()
+
+    def configure(self) -> None:
+        """Creates the pools and routes, and waits until the kernel forwards them."""
+        self.topology.shell("endpoint", command(self.binary, "endpoint-config", "--address", VIP["DirectReturn"]))
         for pool in (
             resource(GUIDEWAY, "IPAddressPool", "listeners", addresses=list(VIP.values())),
             resource(GUIDEWAY, "IPAddressPool", "sources", addresses=[SOURCES], purpose="Source"),
