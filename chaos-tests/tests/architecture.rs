@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use guideway_chaos_tests::repository::{self, Graph};
 
 /// Our crates that each of our crates may need directly.
-const MAY_SEE: [(&str, &[&str]); 40] = [
+const MAY_SEE: [(&str, &[&str]); 41] = [
     ("metrics", &[]),
     ("maglev", &[]),
     ("resources", &["maglev"]),
@@ -30,9 +30,10 @@ const MAY_SEE: [(&str, &[&str]); 40] = [
     ("expose", &["resources"]),
     ("https", &["resources", "x509"]),
     ("acme", &["https", "plan", "resources", "state"]),
-    ("import", &["plan"]),
+    ("import", &["plan", "resources"]),
     ("duties", &["plan", "resources", "state"]),
     ("oidc", &["https", "resources"]),
+    ("wire", &["expose", "plan", "resources", "state"]),
     (
         "api",
         &[
@@ -45,11 +46,12 @@ const MAY_SEE: [(&str, &[&str]); 40] = [
             "resources",
             "state",
             "status",
+            "wire",
         ],
     ),
     ("system", &["plan", "resources"]),
     ("config", &["consensus", "dataplane", "https", "resources", "system"]),
-    ("client", &["identity", "oidc", "plan", "resources", "system"]),
+    ("client", &["identity", "oidc", "plan", "resources", "system", "wire"]),
     (
         "admin",
         &[
@@ -62,6 +64,7 @@ const MAY_SEE: [(&str, &[&str]); 40] = [
             "resources",
             "state",
             "system",
+            "wire",
         ],
     ),
     (
@@ -79,7 +82,7 @@ const MAY_SEE: [(&str, &[&str]); 40] = [
     ),
     (
         "demo",
-        &["admin", "client", "config", "consensus", "identity", "system"],
+        &["admin", "client", "config", "consensus", "identity", "system", "wire"],
     ),
     (
         "cli",
@@ -102,6 +105,7 @@ const MAY_SEE: [(&str, &[&str]); 40] = [
             "status",
             "system",
             "vip",
+            "wire",
         ],
     ),
     (
@@ -187,14 +191,14 @@ const LAYERS: [(&str, &str); 9] = [
     ),
     (
         "model/plan",
-        "fair digest node floating flow pin lease plan ban diagnosis health session traffic member trace port_probe",
+        "explanation fair digest node floating flow pin lease plan ban diagnosis health session traffic member trace port_probe",
     ),
     (
         "model/status",
-        "condition edges host index view class drain floating_address grants listener targeting precedence policy wording addresses \
+        "remedy condition edges host index view class drain floating_address grants listener targeting precedence policy wording addresses \
          owner attach backend backend_ref binds default_mode backend_traffic exposure loopback endpoints requests certificates \
          claims inputs up_to_date backend_tls client_certificate client_traffic gateway_tls listener_view healthy \
-         survival gateway route listener_set kube_proxy load_balancer service overlay",
+         survival gateway route listener_set kube_proxy load_balancer service overlay explain",
     ),
     (
         "model/compiler",

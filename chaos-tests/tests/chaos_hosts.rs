@@ -10,9 +10,9 @@ use guideway_chaos_tests::chaos::{Length, Report, Verdict};
 use guideway_chaos_tests::lab::profile::{Feature, Profile};
 
 /// Each step makes its change, and then gives node 1 the fault.
-fn run(network: Network, profile: Profile, steps: &[(Option<Change>, Fault)]) -> (Report, String) {
+fn run(seed: u64, network: Network, profile: Profile, steps: &[(Option<Change>, Fault)]) -> (Report, String) {
     let config = Config {
-        seed: 0,
+        seed,
         length: Length::Steps(steps.len()),
         network,
         profile,
@@ -24,6 +24,8 @@ fn run(network: Network, profile: Profile, steps: &[(Option<Change>, Fault)]) ->
         is_fault_first: false,
         duration: Duration::from_secs(match fault {
             Fault::PeerPort => 18,
+            // Longer than the BPF program waits for its process.
+            Fault::Freeze => 13,
             Fault::Blackhole => 9,
             _ => 1,
         }),
@@ -34,7 +36,7 @@ fn run(network: Network, profile: Profile, steps: &[(Option<Change>, Fault)]) ->
 }
 
 fn assert_ok(network: Network, profile: Profile, steps: &[(Option<Change>, Fault)]) {
-    let (report, journal) = run(network, profile, steps);
+    let (report, journal) = run(0, network, profile, steps);
     assert_eq!((report.verdict, report.moved), (Verdict::Ok, 0), "{report}\n{journal}");
 }
 
@@ -69,6 +71,15 @@ fn bgp_survives_the_loss_of_either_cable_and_of_raft() {
 }
 
 #[test]
+fn bgp_with_health_checks_survives_a_pulled_cable_and_a_long_freeze() {
+    const WITH_HEALTH_CHECKS: u64 = 1;
+    let steps = [(None, Fault::Pull(Cable::Back)), (None, Fault::Freeze)];
+    let profile = Profile::of([Feature::TwoNics]);
+    let (report, journal) = run(WITH_HEALTH_CHECKS, Network::Bgp, profile, &steps);
+    assert_eq!((report.verdict, report.moved), (Verdict::Ok, 0), "{report}\n{journal}");
+}
+
+#[test]
 fn two_nodes_and_a_witness() {
     let steps = [
         (Some(Change::Move(1)), Fault::PowerCut),
@@ -79,7 +90,7 @@ fn two_nodes_and_a_witness() {
 
 #[test]
 fn silent_failure_is_caught() {
-    let (report, journal) = run(Network::Layer2, Profile::default(), &[(None, Fault::Blackhole)]);
+    let (report, journal) = run(0, Network::Layer2, Profile::default(), &[(None, Fault::Blackhole)]);
     assert_eq!(report.verdict, Verdict::Violated, "{report}\n{journal}");
     assert!(journal.contains("silent failure: tcp-nat"), "{report}\n{journal}");
 }

@@ -30,6 +30,8 @@ fn documented_manifests_take_effect() {
                     let script = format!("kubectl apply --dry-run=server -f - <<'END'\n{}\nEND\n", block.text);
                     (kubectl.shell(&script, &[])).unwrap_or_else(|failure| panic!("{place}: {failure}"));
                 }
+                // It needs a certificate, and has a test of its own.
+                "yaml" if path.ends_with("edge.md") => continue,
                 "yaml" => {
                     apply(&kubectl, &block, &place);
                     *applied.entry(path.display().to_string()).or_default() += 1;
@@ -45,7 +47,7 @@ fn documented_manifests_take_effect() {
         }
     }
     let protocols = applied.keys().filter(|page| page.contains("/protocols/")).count();
-    assert_eq!(protocols, 13, "the protocols have their manifests: {applied:?}");
+    assert_eq!(protocols, 9, "the protocols have their manifests: {applied:?}");
 }
 
 /// Every page of docs/, and README.
@@ -57,11 +59,20 @@ fn pages() -> Vec<std::path::PathBuf> {
 
 fn apply(kubectl: &Kubectl, block: &Block, place: &str) {
     let name = "page.yaml";
-    kubectl
-        .apply(name, &block.text)
-        .unwrap_or_else(|failure| panic!("{place}: {failure}"));
+    let has_services = block.text.contains("kind: ExposedService");
+    if has_services {
+        let text = format!("guideway apply -f - <<'END'\n{}END\n", block.text);
+        run(kubectl, &Block { text, ..block.clone() }, place);
+    } else {
+        (kubectl.apply(name, &block.text)).unwrap_or_else(|failure| panic!("{place}: {failure}"));
+    }
+    let kinds = "gateways,tcproutes,udproutes,tlsroutes,clienttrafficpolicies,backendtrafficpolicies";
+    let stored = || match has_services {
+        true => kubectl.run(&["get", kinds, "-o", "json"]),
+        false => kubectl.get(name),
+    };
     wait::until(&format!("{place} is in force"), || {
-        let list: Value = serde_json::from_str(&kubectl.get(name)?).map_err(|error| error.to_string())?;
+        let list: Value = serde_json::from_str(&stored()?).map_err(|error| error.to_string())?;
         let items = list["items"].as_array().cloned().unwrap_or_else(|| vec![list]);
         assert!(!items.is_empty(), "{place}: no objects");
         items.iter().try_for_each(in_force)

@@ -4,7 +4,7 @@ use guideway_chaos_tests::command_line::CommandLine;
 use guideway_chaos_tests::{Cluster, Endpoint, manifest};
 
 /// A command line that authenticates with the token alone, at the same node as the administrator.
-fn with_token(cluster: &Cluster, name: &str, token: &str) -> CommandLine {
+pub(crate) fn with_token(cluster: &Cluster, name: &str, token: &str) -> CommandLine {
     let mut kubeconfig = String::new();
     for line in std::fs::read_to_string(cluster.kubeconfig())
         .expect("a kubeconfig")

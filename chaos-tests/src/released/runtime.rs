@@ -196,7 +196,7 @@ fn command_output(facts: &mut Inventory, node: &Member) {
     let status = wait::until("a traffic problem in the status report", || {
         let report = node.guideway(&["status", "-o", "json"]).expect("a report");
         let status: Value = serde_json::from_str(&report).expect("JSON");
-        let has_problem = items(&status["trafficProblems"]).next().is_some();
+        let has_problem = items(&status["allProblems"]).next().is_some();
         has_problem.then_some(status).ok_or(report)
     });
     add_shape(facts, "output guideway status ", &status);

@@ -76,6 +76,34 @@ fn challenges_share_a_port_with_a_tcp_route() {
     pebble.signal(Signal::CONT);
 }
 
+#[test]
+fn challenges_share_a_port_with_a_redirect() {
+    let (addresses, folder) = (Addresses::claim(), tempfile::tempdir().expect("a directory"));
+    let own = addresses.endpoint(3);
+    let node = Node::init(folder.path(), own, &[], &[]);
+    let (api, pebble) = (node.api(), Pebble::start(&addresses));
+    pebble.named.update(&format!("update add web.example.test 1 A {own}"));
+    let service = json!({"metadata": {"name": "http"}, "spec": {"ports": [pebble.http_port], "redirectToHTTPS": true}});
+    let created = api.send(
+        "POST",
+        "/apis/guideway.dev/v1alpha1/namespaces/default/exposedservices",
+        &service,
+    );
+    assert!(
+        created.as_ref().is_ok_and(|response| response.is_success()),
+        "{created:?}"
+    );
+    let is_redirected =
+        || fetch((own, pebble.http_port).into(), addresses.client(0), "unmanaged").starts_with("HTTP/1.1 308");
+    wait::until_equal("the redirect", &true, is_redirected);
+
+    let web = certificate("web", "http", &["web.example.test"]);
+    let issuer = pebble.issuer("http", &json!({"type": "HTTP-01", "port": pebble.http_port}));
+    api.apply_all(&[Pebble::binding_secret(), issuer, web.clone()]);
+    issued_after(&api, &web, "");
+    assert!(is_redirected());
+}
+
 fn request(token: &str) -> String {
     format!("GET /.well-known/acme-challenge/{token} HTTP/1.1\r\nHost: slow.example.test\r\n\r\n")
 }
