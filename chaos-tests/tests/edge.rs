@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use guideway_chaos_tests::certificate::Certificate;
+use guideway_chaos_tests::command_line::CommandLine;
 use guideway_chaos_tests::kubectl::Kubectl;
 use guideway_chaos_tests::lab::site::{ENDPOINTS, Site, Topology, VICTIM};
 use guideway_chaos_tests::lab::{OUTSIDE, Setup};
@@ -15,7 +16,7 @@ use guideway_chaos_tests::nginx::Nginx;
 use guideway_chaos_tests::postfix::Postfix;
 use guideway_chaos_tests::postgres::Postgres;
 use guideway_chaos_tests::workload::traffic::connect_from;
-use guideway_chaos_tests::{binary, page, unprivileged, wait};
+use guideway_chaos_tests::{Cluster, binary, manifest, page, unprivileged, wait};
 use rustix::process::Signal;
 
 /// The boxes of web-1 and db-1, of web-2 and db-2, and of the DNS and mail servers.
@@ -234,4 +235,19 @@ fn database_survives_a_power_cut(site: &mut Site, database: &Postgres) {
         session.send("select * from kept;");
         assert_eq!(session.finish().as_deref(), Ok("7"));
     }
+}
+
+#[test]
+fn a_tenant_with_hostnames_cannot_have_the_default_site() {
+    let cluster = Cluster::start();
+    let cli = CommandLine::new(cluster.kubeconfig());
+    let mut policy = manifest::any_endpoint_policy("shop");
+    policy["spec"]["hostnames"] = serde_json::json!(["*.shop.example.com"]);
+    cluster.api(0).apply_all(&[manifest::namespace("shop"), policy]);
+    let (port, server) = (cluster.free_port(), "192.0.2.9:443");
+    let expose = |name: &str, hostname: &str| {
+        format!("expose {name} -n shop --port {port} --to {server} --check none --hostname {hostname}")
+    };
+    cli.must(&expose("www", "www.shop.example.com"));
+    cli.fails(6, &expose("default", "*"), "ExposurePolicy");
 }

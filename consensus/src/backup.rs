@@ -73,7 +73,7 @@ pub enum BackupError {
         /// The file.
         path: PathBuf,
         /// The underlying error.
-        source: std::io::Error,
+        source: io::Error,
     },
     /// The file is not a backup.
     #[error("{path:?} is not a Guideway backup; create one with `guideway backup`")]

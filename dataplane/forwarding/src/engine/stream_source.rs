@@ -3,7 +3,7 @@
 use super::peers::is_open;
 use super::transfers::Readers;
 use super::{Program, now, random};
-use crate::abi::{Flow, flag};
+use crate::abi::{FROM_CLIENT, Flow, flag};
 use crate::stream::{BATCH, Cursor, Log};
 
 /// Slots that one response scans for a snapshot.
@@ -50,10 +50,7 @@ impl StreamSource {
         if let Some(first) = cursor.snapshot {
             self.snapshot_read = Some(now());
             let (used, most) = (program.kernel.used_slots(), flows.len() + BATCH);
-            // The reader may have the flow already, as after an in-place upgrade, and have missed its close.
-            let is_final_close =
-                |flow: &Flow| flow.carrier == own && flow.has(flag::CLOSED) && !flow.has(flag::EXPIRED);
-            let is_wanted = |flow: &Flow| is_open(flow) || is_final_close(flow);
+            let is_wanted = |flow: &Flow| belongs_in_snapshot(flow, own);
             let mut slot = first;
             while slot < used.min(first.saturating_add(SCANNED)) && flows.len() < most {
                 flows.extend(program.kernel.slots.get(slot).map(|slot| slot.read()).filter(is_wanted));
@@ -63,5 +60,28 @@ impl StreamSource {
         }
         self.readers.note_response(cursor.snapshot.is_none(), now());
         (cursor, is_new)
+    }
+}
+
+/// A snapshot has this node's closed flows too, because the reader may have them already and have missed the close, as after an in-place
+/// upgrade or a pause. A mere timeout is left out. With DirectReturn, however, the client's FIN and a timeout are the usual end.
+fn belongs_in_snapshot(flow: &Flow, own: u32) -> bool {
+    let has_ended = !flow.has(flag::EXPIRED) || flow.has(flag::FIN[FROM_CLIENT]);
+    is_open(flow) || (flow.carrier == own && flow.has(flag::CLOSED) && has_ended)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn snapshot_has_the_close_of_a_direct_return_connection() {
+        let expired = flag::USED | flag::CLOSED | flag::EXPIRED;
+        let flows = [expired | flag::FIN[FROM_CLIENT], expired].map(|flags| Flow {
+            flags,
+            carrier: 2,
+            ..Flow::default()
+        });
+        assert_eq!(flows.map(|flow| belongs_in_snapshot(&flow, 2)), [true, false]);
     }
 }
