@@ -30,7 +30,7 @@ impl Postfix {
         program::must(program::command("chown").arg("postfix").args(&writable));
         let main = format!(
             "compatibility_level = 3.6\nqueue_directory = {path}/queue\ndata_directory = {path}/data\n\
-             myhostname = mail.example.test\nmaillog_file = /dev/stdout\ninet_protocols = ipv4\nalias_maps =\n\
+             myhostname = mail.example.test\nmaillog_file = /dev/stdout\ninet_protocols = all\nalias_maps =\n\
              local_recipient_maps =\nsmtpd_peername_lookup = no\nsmtpd_client_connection_count_limit = 0\n\
              smtpd_upstream_proxy_protocol = haproxy\n"
         );

@@ -246,7 +246,7 @@ fn a_tenant_with_hostnames_cannot_have_the_default_site() {
     cluster.api(0).apply_all(&[manifest::namespace("shop"), policy]);
     let (port, server) = (cluster.free_port(), "192.0.2.9:443");
     let expose = |name: &str, hostname: &str| {
-        format!("expose {name} -n shop --port {port} --to {server} --check none --hostname {hostname}")
+        format!("expose {name} -n shop --port {port} --to {server} --check none --sni {hostname}")
     };
     cli.must(&expose("www", "www.shop.example.com"));
     cli.fails(6, &expose("default", "*"), "ExposurePolicy");

@@ -158,6 +158,7 @@ pub(super) async fn submit(
         let mut request = (item.request(server, own)).map_err(|status| status.within(&item.path))?;
         if let Some(request) = &mut request {
             request.takeover.clone_from(&set.takeover);
+            request.is_authorized = item.origin == Origin::Authorized;
             if own.field_manager != parameters.field_manager {
                 request.takeover.force_managers.extend(parameters.field_manager.clone());
             }

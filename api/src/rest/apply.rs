@@ -35,6 +35,8 @@ pub(crate) struct Request<'a> {
     config: Value,
     preconditions: Preconditions,
     pub(crate) takeover: Takeover,
+    /// Whether it stands for another request, which was authorized as a whole.
+    pub(crate) is_authorized: bool,
     /// Warnings to return even if nothing changes.
     pub(crate) warnings: Vec<String>,
 }
@@ -122,6 +124,7 @@ impl<'a> Request<'a> {
             config: config.value,
             preconditions,
             takeover: Takeover::default(),
+            is_authorized: false,
             warnings,
         })
     }
@@ -131,7 +134,9 @@ impl<'a> Request<'a> {
         let key = self.target.key(self.kind);
         match state.get(&key) {
             None => {
-                authorization::check_verb(server, self.target, Verb::Create.as_str(), "")?;
+                if !self.is_authorized {
+                    authorization::check_verb(server, self.target, Verb::Create.as_str(), "")?;
+                }
                 self.creation(state, &key).map(Some)
             }
             Some(before) => {
