@@ -131,8 +131,9 @@ impl FlowTable {
         }
         let accounted = Tracked::of(&mut self.tracked, slot).accounted[FROM_CLIENT];
         (self.orphans).note_bytes(slot, flow, flow.bytes[FROM_CLIENT].saturating_sub(accounted));
-        let reason = program.close_reason(slot, flow, reason);
+        // An endpoint that resets the answer to a probe has closed last, even if this node has seen only its FIN.
         let reason = self.orphans.close_reason(slot, flow, reason);
+        let reason = program.close_reason(slot, flow, reason);
         let duration = self.orphans.duration(slot, flow).or(lifetime::duration(flow, reason));
         let fin_bytes = self.orphans.fin_bytes(slot, flow, reason);
         let end = self.orphans.last_event(slot, flow, reason);
