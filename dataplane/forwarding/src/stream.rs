@@ -36,7 +36,7 @@ pub(crate) const BATCH: usize = 4096;
 
 /// Changes that the log keeps, and for how long. A reader that falls further behind starts again with a snapshot.
 const LOG_CHANGES: usize = 131_072;
-const LOG_AGE: i64 = 10 * SECOND;
+pub(crate) const LOG_AGE: i64 = 10 * SECOND;
 
 /// A reader's position in the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -41,6 +41,8 @@ pub(super) struct Peer {
     answered: Option<i64>,
     /// When its stream last began anew, as it does in a new process.
     restarted: Option<i64>,
+    /// When its stream last resumed after a pause that its log may not have bridged.
+    resumed: Option<i64>,
     clock: PeerClock,
     /// When its last probe arrived, by any path.
     probed: Option<i64>,
@@ -203,6 +205,12 @@ impl Inputs {
         restarted.is_some_and(|at| now < at + RECOVERY)
     }
 
+    /// Whether the close of a flow may have been lost in a pause of its carrier's stream. A snapshot has only recent closes.
+    pub(super) fn may_have_missed_close(&self, flow: &Flow) -> bool {
+        let carrier = self.peers.get(&NodeId(flow.carrier.into()));
+        carrier.and_then(|peer| peer.resumed).is_some_and(|at| flow.seen < at)
+    }
+
     /// Whether a peer's probes arrive, whatever its stream does.
     pub(super) fn is_heard(&self, node: u32) -> bool {
         let probed = self.peers.get(&NodeId(node.into())).and_then(|peer| peer.probed);
@@ -344,6 +352,9 @@ impl Engine {
         if is_new_session && peer.cursor.is_some() {
             peer.restarted = Some(now());
             running.flows.stream.readers.forget_complete();
+        }
+        if peer.answered.is_some_and(|at| now() > at + stream::LOG_AGE / 2) {
+            peer.resumed = Some(now());
         }
         let transfer = peer.transfer.after(peer.progress(&header), now());
         if std::mem::replace(&mut peer.transfer, transfer) != transfer && transfer == Transfer::Complete {

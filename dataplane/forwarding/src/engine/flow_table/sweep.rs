@@ -338,7 +338,8 @@ impl FlowTable {
         // A short connection may have begun and ended since the carrier's last report.
         let is_new = now < flow.created + UNREPORTED_AGE;
         let is_reported = inputs.has_answered_lately(flow.carrier, now) && !has_restarted && !is_new;
-        if may_end_unnoticed(flow) && (flow.has(flag::HALF_OPEN) || !is_reported) {
+        if may_end_unnoticed(flow) && (flow.has(flag::HALF_OPEN) || !is_reported || inputs.may_have_missed_close(flow))
+        {
             let is_carrier_alive = inputs.is_heard(flow.carrier) && !has_restarted;
             self.orphans.add(slot, flow, now, is_carrier_alive);
         }
