@@ -42,7 +42,7 @@ test.beforeAll(() => {
 
 async function expectNoError(page: Page, where: string): Promise<void> {
   await expect(page.locator(".pulse, [aria-busy=true]")).toHaveCount(0);
-  expect(await page.locator(".said.bad[role=alert], .toast.bad").allInnerTexts(), where).toEqual([]);
+  expect.soft(await page.locator(".said.bad[role=alert], .toast.bad").allInnerTexts(), where).toEqual([]);
 }
 
 async function fillIn(place: Locator): Promise<void> {

@@ -81,12 +81,12 @@ test("the form makes a redirect, a terminated site and a PROXY header", async ({
   await page.getByLabel("Name", { exact: true }).fill("site");
   await page.getByLabel("Protocol", { exact: true }).selectOption("TLS");
   await page.getByLabel("Port", { exact: true }).fill(`${await freePort(host)}`);
-  await page.getByLabel("Server names").fill("*");
-  await page.getByLabel("Endpoints").fill(`web-1=${await server("site")}`);
-  await page.getByLabel("PROXY protocol").selectOption("V2");
-  await page.getByLabel("Certificate").fill("site-tls");
+  await page.getByLabel("Server names", { exact: true }).fill("*");
+  await page.getByLabel("Endpoints", { exact: true }).fill(`web-1=${await server("site")}`);
+  await page.getByLabel("PROXY protocol", { exact: true }).selectOption("V2");
+  await page.getByLabel("Certificate", { exact: true }).fill("site-tls");
   await expect(page.getByText(/--sni '\*'.*--proxy-protocol V2 --certificate site-tls/)).toBeVisible();
-  await page.getByLabel("Certificate").fill("");
+  await page.getByLabel("Certificate", { exact: true }).fill("");
   await press(page, "Expose");
   await expect(page.getByRole("table", { name: "Endpoints" })).toContainText(`web-1=${host}`);
   expect(guideway("get exposedservice site -o json")).toMatch(/"proxyProtocol": "V2"/);
@@ -105,6 +105,7 @@ test("a service from manifests has its own ACL, and is deleted with what it leav
   await press(page, "ACL of default/pair");
   await expect(page.getByLabel("Applies to")).toHaveValue("Gateway default/pair/two");
   await page.getByLabel("Default action").selectOption("Deny");
+  await page.getByLabel("Allowed clients").fill("192.0.2.0/24");
   await submit(page, "Save");
   await expect.poll(() => fetchTcp(host, two).catch(() => "")).not.toBe("hello");
   expect(await fetchTcp(host, one)).toBe("hello");

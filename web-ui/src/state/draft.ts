@@ -20,7 +20,7 @@ metadata:
   name: example
 spec:
   endpoints:
-    - {ip: 127.0.0.1, port: 5432}
+    - {ip: 192.0.2.10, port: 5432}
 `;
 
 const read = (): Draft => {

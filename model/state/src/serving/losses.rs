@@ -241,10 +241,10 @@ fn is_unmirrored(state: &State, route: &ObjectKey) -> bool {
 /// Whether a write takes the last healthy endpoint from a route, as the promotion of a canary that is down does.
 fn keeps_only_down_endpoints(before: &State, after: &State, route: &ObjectKey) -> bool {
     let down = before.down_endpoints(route);
-    let has_only_down = |state: &State| {
+    // The list may have no down endpoint at all, since it leaves them out unless the Backend fails open.
+    let has_healthy = |state: &State| {
         let targets = state.pool(route).map_or(&[][..], |pool| pool.wanted());
-        let mut endpoints = record::endpoints(targets).peekable();
-        endpoints.peek().is_some() && endpoints.all(|endpoint| down.contains(&endpoint))
+        record::endpoints(targets).any(|endpoint| !down.contains(&endpoint))
     };
-    !down.is_empty() && has_only_down(after) && !has_only_down(before)
+    !down.is_empty() && !after.down_endpoints(route).is_empty() && has_healthy(before) && !has_healthy(after)
 }
