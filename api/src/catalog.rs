@@ -431,10 +431,9 @@ impl Resource {
         }
     }
 
-    /// The verb whose permission a request needs. A change of a service is authorized for each object that it changes.
+    /// The verb whose permission a request needs.
     pub(crate) fn authorized_verb<'a>(&self, verb: &'a str) -> &'a str {
         match (self.source, verb) {
-            (Source::Computed(Computed::ExposedService), "patch") => "get",
             (Source::Computed(Computed::Problem), "watch") => "list",
             _ => verb,
         }

@@ -408,7 +408,8 @@ fn modules_import_only_lower_layers() {
             let lines: Vec<&str> = code.lines().filter_map(|line| line.split("//").next()).collect();
             let code = lines.join("\n").replace(&"super::".repeat(parts.len()), "crate::");
             for module in code.split("crate::").skip(1).flat_map(first_segments) {
-                let is_lower = layer(module).is_some_and(|other| other <= own);
+                // A type at the crate's root belongs to the module of its name.
+                let is_lower = layer(&module.to_lowercase()).is_some_and(|other| other <= own);
                 assert!(is_lower, "{}: crate::{module} is not a lower layer", path.display());
             }
         }

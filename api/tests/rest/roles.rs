@@ -295,7 +295,7 @@ fn scopes(listed: &Listed, verb: &str) -> Vec<Option<&'static str>> {
 }
 
 fn is_allowed(test_user: &TestUser, row: &Row, listed: &Listed, verb: &str, namespace: Option<&str>) -> bool {
-    let allowed_roles = if READ.contains(&verb) && listed.subresource.is_none() {
+    let allowed_roles = if READ.contains(&verb) && listed.subresource.as_deref() != Some("status") {
         row.read
     } else if listed.qualified == "floatingaddresses.guideway.dev" && ["update", "patch"].contains(&verb) {
         "co"
