@@ -88,7 +88,9 @@ class AutoCluster(Cluster):
         self.cli("pool", "create", "public", VIP)
 
     def cli(self, *arguments: str, text: str = "") -> None:
-        command(self.binary, *arguments, f"--kubeconfig={self.topology.directory / NODES[0]}/admin.kubeconfig", text=text)
+        command(
+            self.binary, *arguments, f"--kubeconfig={self.topology.directory / NODES[0]}/admin.kubeconfig", text=text
+        )
 
     def cost(self, action: Callable[[], object], idle: list[float]) -> float:
         """The CPU seconds that an action adds on the busiest node."""
@@ -101,7 +103,12 @@ class AutoCluster(Cluster):
     def changes(self, service: int, idle: list[float]) -> Json:
         """Adds a service in both ways, drains one of its servers, and deletes it."""
         name, endpoints = f"s{service}", servers(service)
-        flags = [f"--port={FIRST_PORT + service}", f"--address={VIP}", "--allow=any", *(f"--to={to}" for to in endpoints)]
+        flags = [
+            f"--port={FIRST_PORT + service}",
+            f"--address={VIP}",
+            "--allow=any",
+            *(f"--to={to}" for to in endpoints),
+        ]
         path = f"/apis/{GUIDEWAY}/namespaces/default/exposedservices"
         found = {"expose": self.cost(lambda: self.cli("expose", name, *flags), idle)}
         found["drain"] = self.cost(lambda: self.cli("drain", endpoints[0]), idle)

@@ -113,16 +113,7 @@ fn the_page_builds_a_whole_edge() {
     for (address, client) in site.addresses.into_iter().zip(site.host(OUTSIDE)) {
         sites_answer(&site, address, client, &wiki);
         port_80_redirects(address, client);
-        for transport in ["+notcp", "+tcp"] {
-            let answer = wait::until("DNS answers", || {
-                dig((address, 53).into(), &["who.example.test", "TXT", transport])
-            });
-            assert!(answer.contains("ns-1"), "{answer}");
-        }
-        let mut greeting = String::new();
-        let stream = connect_from((address, 587).into(), (client, 0).into()).expect("a connection");
-        BufReader::new(stream).read_line(&mut greeting).expect("a greeting");
-        assert!(greeting.starts_with("220 mail.example.test"), "{greeting}");
+        dns_and_mail_answer(address, client);
     }
     wait::until_equal("Postfix has the client's address", &true, || {
         postfix
@@ -171,6 +162,19 @@ fn sites_answer(site: &Site, address: IpAddr, client: IpAddr, wiki: &Certificate
             site.lab.try_run(OUTSIDE, &command).map(|text| text.trim().to_owned())
         });
     }
+}
+
+fn dns_and_mail_answer(address: IpAddr, client: IpAddr) {
+    for transport in ["+notcp", "+tcp"] {
+        let answer = wait::until("DNS answers", || {
+            dig((address, 53).into(), &["who.example.test", "TXT", transport])
+        });
+        assert!(answer.contains("ns-1"), "{answer}");
+    }
+    let mut greeting = String::new();
+    let stream = connect_from((address, 587).into(), (client, 0).into()).expect("a connection");
+    BufReader::new(stream).read_line(&mut greeting).expect("a greeting");
+    assert!(greeting.starts_with("220 mail.example.test"), "{greeting}");
 }
 
 fn port_80_redirects(address: IpAddr, client: IpAddr) {

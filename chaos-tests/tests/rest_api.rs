@@ -26,23 +26,9 @@ pub(crate) fn rest_guide_commands_work(cluster: &Cluster) {
         ("SECOND_SERVER", second.to_string()),
     ];
     let blocks = page::blocks(Path::new("docs/start/rest-api.md"));
-    let [
-        token,
-        setup,
-        create,
-        read,
-        change,
-        problems,
-        deploy,
-        list,
-        follow,
-        close,
-        closed,
-        delete,
-    ] = blocks.as_slice()
-    else {
-        panic!("docs/start/rest-api.md has {} blocks", blocks.len());
-    };
+    assert_eq!(blocks.len(), 12, "the blocks of docs/start/rest-api.md");
+    let [token, setup, create, read, change, problems] = std::array::from_fn(|index| &blocks[index]);
+    let [deploy, list, follow, close, closed, delete] = std::array::from_fn(|index| &blocks[6 + index]);
     let kubectl = Kubectl::new(cluster.kubeconfig());
     // Each block runs in its own shell, so each needs the definitions.
     let shell = |block: &Block| {
