@@ -190,16 +190,11 @@ fn help_examples_do_a_weeks_routine() {
     run_a_canary(&shell, web, client, hosts[2]);
 
     let drained = shell.run(&(shell.example("drain", "Take every port") + " --close-after 1s"));
-    assert_eq!(drained.matches(" is drained").count(), 3, "{drained}");
+    assert_eq!(drained.trim(), format!("server {} is drained", hosts[0]));
     assert!(!shares(web, client).contains_key("a"));
     assert_eq!(servers_by_client(&cluster, tunnels, &vpn, "drained"), vec![vec![1]; 20]);
-    assert_eq!(
-        shell
-            .follow("undrain", "Return a server")
-            .matches("is in service")
-            .count(),
-        3
-    );
+    let returned = shell.follow("undrain", "Return a server");
+    assert_eq!(returned.trim(), format!("server {} is in service", hosts[0]));
     assert!(shares(web, client).contains_key("a"));
 
     find_the_busiest_client(&shell, web, addresses.client(1));

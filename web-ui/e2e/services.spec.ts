@@ -60,7 +60,7 @@ test("a promoted canary outlasts the form, and one that is down is red", async (
   await press(page, "Load its settings");
   await page.getByLabel("Other backend settings").fill("loadBalancer: {type: RoundRobin}");
   await page.getByLabel("Other client settings").fill("connection: {connectionLimit: {value: 50}}");
-  await expect(page.getByRole("button", { name: "Expose" })).toBeEnabled();
+  await expect(page.getByRole("button", { name: "Expose", exact: true })).toBeEnabled();
   await shot(page, "form");
   await press(page, "Expose");
   await expect(page.getByRole("table", { name: "Settings in force" })).toContainText(/50.*RoundRobin|RoundRobin.*50/s);

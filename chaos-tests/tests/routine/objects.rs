@@ -22,7 +22,7 @@ fn objects_are_described_edited_and_watched() {
         (format!("pool remove p {second}"), "has no entry"),
         ("pool remove p".to_owned(), "Gateway default/db"),
         (format!("expose other --port {port} --to 10.0.0.1"), "guideway pool add"),
-        ("drain 10.0.0.9".to_owned(), "no endpoint at 10.0.0.9"),
+        ("drain 10.0.0.9".to_owned(), "no server and no node \"10.0.0.9\""),
         ("help nothing".to_owned(), "unrecognized subcommand"),
     ] {
         let failure = shell.try_run(&format!("guideway {command}")).expect_err(&command);

@@ -214,6 +214,12 @@ impl Service {
             policy["spec"]["redirectToHTTPS"] = json!(true);
         }
         policy::merge(&mut policy["spec"], &self.client_policy);
+        // A port range belongs to one listener. With several, the policy's validation asks for its name.
+        if policy["spec"].get("portRange").is_some()
+            && let Some([listener]) = self.gateway()["spec"]["listeners"].as_array().map(Vec::as_slice)
+        {
+            policy["spec"]["targetRefs"][0]["sectionName"] = listener["name"].clone();
+        }
         policy
     }
 
