@@ -47,11 +47,11 @@ function withCommands(port: number, first: string, second: string): Routine {
 
 function withCurl(port: number, first: string, second: string): Routine {
   const guide = readFileSync(new URL("../../docs/start/rest-api.md", import.meta.url), "utf8");
-  const [token = "", setup = "", create = "", , add = "", problems = "", remove = ""] = [...guide.matchAll(/```bash\n(.*?)```/gs)].map((block) => block[1]);
+  const [token = "", setup = "", create = "", , add = "", problems = "", ...later] = [...guide.matchAll(/```bash\n(.*?)```/gs)].map((block) => block[1]);
   const env = { ...process.env, BINARY: binary, KUBECONFIG: demo.kubeconfig, PORT: `${port}`, SERVER: first, SECOND_SERVER: second };
   const run = (block: string) => execFileSync("bash", ["-euo", "pipefail", "-c", `guideway() { "$BINARY" "$@"; }\n${setup}${block}`], { cwd: directory, env, encoding: "utf8" });
   run(token);
-  return { create: () => run(create), add: () => run(add), problems: () => named((JSON.parse(run(problems)) as { items: Problem[] }).items), remove: () => run(remove) };
+  return { create: () => run(create), add: () => run(add), problems: () => named((JSON.parse(run(problems)) as { items: Problem[] }).items), remove: () => run(later.at(-1) ?? "") };
 }
 
 function inBrowser(page: Page, port: number, first: string, second: string): Routine {
@@ -85,7 +85,9 @@ test("the command line, curl and the browser give the same export and the same p
   const host = demo.nodes[0]?.address ?? "";
   const [port, first, dead] = [await freePort(host), `${host}:${portOf(await greeter(host))}`, `${host}:${await freePort(host)}`];
   await signIn(page, demo);
-  const ways = [withCommands(port, first, dead), withCurl(port, first, dead), inBrowser(page, port, first, dead)];
+  // The REST guide gives the servers these names.
+  const servers = [`db-1=${first}`, `db-2=${dead}`] as const;
+  const ways = [withCommands(port, ...servers), withCurl(port, first, dead), inBrowser(page, port, ...servers)];
   const before = demo.guideway(["export"]);
   const exports = new Set<string>();
   for (const way of ways) {
