@@ -64,7 +64,8 @@ async function submit(page: Page, where: string): Promise<boolean> {
   await expectNoError(page, where);
   await fillIn(dialog);
   await expect(button, where).toBeInViewport({ ratio: 1 });
-  if ((await button.innerText()) === "Close" || (await dialog.getByText("Nothing to change.").count())) {
+  const hasNoEffect = dialog.getByText(/Nothing to change\.|; 0 connections closed/);
+  if ((await button.innerText()) === "Close" || (await hasNoEffect.count())) {
     await page.keyboard.press("Escape");
     return false;
   }
