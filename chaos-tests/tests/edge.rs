@@ -123,8 +123,8 @@ fn the_page_builds_a_whole_edge() {
     });
     the_file_is_stable_and_exported_exactly(&shell);
 
-    let stranger = site.add_clients(60)[0];
-    let refused = connect_from((site.addresses[0], 5432).into(), (stranger, 0).into());
+    let denied = site.add_clients(60)[0];
+    let refused = connect_from((site.addresses[0], 5432).into(), (denied, 0).into());
     assert!(
         refused
             .and_then(|mut stream| stream.read_exact(&mut [0]))

@@ -48,7 +48,7 @@ pub struct ServerStatus {
     /// Its drain; absent if it has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drain: Option<ServerDrain>,
-    /// What a request that was answered with 202 still waits for.
+    /// The unmet condition of a request that was answered with 202.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<String>,
 }
@@ -86,19 +86,19 @@ pub struct DrainOptions {
     /// How long to wait for sessions to end. It closes nothing unless `atDeadline` is `Close`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deadline: Option<GatewayDuration>,
-    /// What happens to the remaining sessions at the deadline. Default: Keep.
+    /// The action for the remaining sessions at the deadline. Default: Keep.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at_deadline: Option<AtDeadline>,
     /// Closes a TCP session once the server has answered and nothing has passed for this long.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub close_idle_after: Option<GatewayDuration>,
-    /// What happens to the clients that affinity ties to the server. Default: Move.
+    /// The action for the clients that affinity ties to the server. Default: Move.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub affinity: Option<DrainAffinity>,
     /// The rate at which sessions are closed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pace: Option<DrainPace>,
-    /// What happens to UDP flows. Default: KeepUntilIdle.
+    /// The action for UDP flows. Default: KeepUntilIdle.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub udp: Option<DrainUdp>,
     /// Drains even the last healthy server of a route.

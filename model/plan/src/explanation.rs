@@ -2,12 +2,12 @@
 
 use std::fmt;
 
-/// What is wrong, and what to do about it. They stay apart from where a problem is found to where it is shown.
+/// The cause of a problem and its remedy. They stay apart from where a problem is found to where it is shown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Explanation {
-    /// What is wrong.
+    /// The cause.
     pub cause: String,
-    /// What to do; empty if that is not known.
+    /// The remedy; empty if none is known.
     pub remedy: String,
 }
 

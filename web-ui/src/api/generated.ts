@@ -6945,14 +6945,14 @@ export interface components {
                         /** @description How long to wait for sessions to end. It closes nothing unless `atDeadline` is `Close`. */
                         deadline?: string;
                         /**
-                         * @description What happens to the remaining sessions at the deadline. Default: Keep.
+                         * @description The action for the remaining sessions at the deadline. Default: Keep.
                          * @enum {string}
                          */
                         atDeadline?: "Keep" | "Close";
                         /** @description Closes a TCP session once the server has answered and nothing has passed for this long. */
                         closeIdleAfter?: string;
                         /**
-                         * @description What happens to the clients that affinity ties to the server. Default: Move.
+                         * @description The action for the clients that affinity ties to the server. Default: Move.
                          * @enum {string}
                          */
                         affinity?: "Move" | "Keep";
@@ -6970,7 +6970,7 @@ export interface components {
                             jitterPercent?: number;
                         };
                         /**
-                         * @description What happens to UDP flows. Default: KeepUntilIdle.
+                         * @description The action for UDP flows. Default: KeepUntilIdle.
                          * @enum {string}
                          */
                         udp?: "KeepUntilIdle" | "Rechoose";
@@ -6978,7 +6978,7 @@ export interface components {
                         force?: boolean;
                     };
                 };
-                /** @description What a request that was answered with 202 still waits for. */
+                /** @description The unmet condition of a request that was answered with 202. */
                 waitingFor?: string;
             };
         };

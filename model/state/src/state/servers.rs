@@ -158,7 +158,7 @@ impl State {
         !self.elects_endpoint(route) && self.down_endpoints(route).contains(&address)
     }
 
-    /// What an endpoint waits for before a route sends it new sessions. One with weight 0 waits for nothing.
+    /// The obstacle that keeps a route from sending new sessions to an endpoint. A weight of 0 is none.
     pub fn obstacle_to_sessions(&self, route: &ObjectKey, endpoint: &ServerEndpoint<'_>) -> Option<String> {
         let address = endpoint.address;
         let obstacle = if let Some(drain) = self.is_draining(&route.namespace, address) {
