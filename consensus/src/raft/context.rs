@@ -87,7 +87,7 @@ impl Context {
 
     /// How long a proposal or a linearizable read may take.
     pub(crate) fn request_timeout(&self) -> Duration {
-        self.timeouts.for_log(self.config.tuning.request_deadline)
+        self.timeouts.for_log(self.config.tuning.request_deadline) + self.timeouts.backlog()
     }
 
     /// Waits, with a timeout, until this node has applied a committed index.

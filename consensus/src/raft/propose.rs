@@ -254,6 +254,7 @@ impl Proposer {
                 waited: began.elapsed(),
             })
         };
+        let deadline = deadline + self.context.timeouts.allow_for(bytes.len());
         let write = running.raft.client_write(Payload(bytes.into()));
         match tokio::time::timeout_at(deadline.into(), write).await {
             Ok(Ok(written)) => {
@@ -283,7 +284,7 @@ impl Proposer {
             return ProposeResponse::NotLeader;
         };
         let began = Instant::now();
-        let timeout = deadline.saturating_duration_since(began);
+        let timeout = deadline.saturating_duration_since(began) + self.context.timeouts.allow_for(proposal.len());
         match self
             .context
             .peers

@@ -46,6 +46,10 @@ const EXTRA_ROUNDS: u32 = 4;
 /// The most that is added to a timeout.
 const MAX_EXTRA: Duration = Duration::from_secs(15);
 
+/// An entry of up to this size is applied within the usual timeout. Beyond it, a slow node applies at least so many bytes a second.
+const ORDINARY_ENTRY_BYTES: usize = 2 << 20;
+const APPLIED_BYTES_PER_SECOND: usize = 400 << 10;
+
 /// Measured peer latencies, and the timeouts derived from them.
 #[derive(Debug, Default)]
 pub(crate) struct Timeouts {
@@ -56,6 +60,8 @@ pub(crate) struct Timeouts {
     pings: Mutex<Pings>,
     /// Added to request timeouts; zero unless Raft's timeouts are stretched.
     extra: watch::Sender<Duration>,
+    /// Until then the state machine may be busy with a large entry.
+    busy_until: Mutex<Option<Instant>>,
 }
 
 /// A reachable peer.
@@ -77,6 +83,25 @@ impl Timeouts {
     /// A timeout for something that waits for the log.
     pub(crate) fn for_log(&self, base: Duration) -> Duration {
         base + *self.extra.borrow()
+    }
+
+    /// The additional time that applying so many bytes may take. Later requests wait behind them, and get it too.
+    pub(crate) fn allow_for(&self, bytes: usize) -> Duration {
+        let seconds = bytes
+            .saturating_sub(ORDINARY_ENTRY_BYTES)
+            .div_ceil(APPLIED_BYTES_PER_SECOND);
+        let allowance = Duration::from_secs(seconds as u64);
+        if !allowance.is_zero() {
+            let mut until = self.busy_until.lock().unwrap_or_else(PoisonError::into_inner);
+            *until = (*until).max(Some(Instant::now() + allowance));
+        }
+        allowance
+    }
+
+    /// The remaining time of the extension that [`Timeouts::allow_for`] granted.
+    pub(crate) fn backlog(&self) -> Duration {
+        let until = *self.busy_until.lock().unwrap_or_else(PoisonError::into_inner);
+        until.map_or(Duration::ZERO, |until| until.saturating_duration_since(Instant::now()))
     }
 
     /// Watches the extra time that [`Timeouts::for_log`] adds.
@@ -288,3 +313,17 @@ impl Warnings {
 /// The advice given when latency exceeds the timeouts.
 pub(crate) const REMEDY: &str =
     "use faster disks or links, or raise raft.max_timeout_scale, or raft.election_timeout and raft.heartbeat_interval";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_large_entry_extends_its_own_timeout_and_those_of_later_requests() {
+        let timeouts = Timeouts::default();
+        assert_eq!([timeouts.allow_for(1 << 20), timeouts.backlog()], [Duration::ZERO; 2]);
+        assert_eq!(timeouts.allow_for(16 << 20), Duration::from_secs(36));
+        assert_eq!(timeouts.allow_for(100), Duration::ZERO);
+        assert!(!timeouts.backlog().is_zero());
+    }
+}

@@ -259,10 +259,13 @@ impl Service for Handler {
             | Call::Recover
             | Call::Finalize
             | Call::RotateKeys => self.admin.handle(remote, call, body).await,
-            Call::Append => match append::decode(body) {
-                Ok(request) => self.append(request).await,
-                Err(error) => Reply::bad_request(error.to_string()),
-            },
+            Call::Append => {
+                self.context.timeouts.allow_for(body.len());
+                match append::decode(body) {
+                    Ok(request) => self.append(request).await,
+                    Err(error) => Reply::bad_request(error.to_string()),
+                }
+            }
             Call::Vote | Call::PreVote | Call::TransferLeader => match self.context.raft.running() {
                 Some(running) => raft_call(&running, call, body).await,
                 None => self.raft_is_down(),
