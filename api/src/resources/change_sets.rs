@@ -425,12 +425,17 @@ fn admission_warnings(state: &State, items: &[Item], writes: &[Write]) -> Vec<St
         _ => None,
     });
     let objects: Vec<&Object> = objects.collect();
-    let of_item = |(item, object): (&Item, &&Object)| -> Vec<String> {
-        let warnings = state.warnings_for(object, &objects).into_iter();
-        warnings.map(|text| format!("{}: {text}", item.path)).collect()
+    let of_item = |(item, warnings): (&Item, Vec<String>)| -> Vec<String> {
+        warnings
+            .into_iter()
+            .map(|text| format!("{}: {text}", item.path))
+            .collect()
     };
     let applied = items.iter().filter(|item| item.manifest.is_some());
-    applied.zip(&objects).flat_map(of_item).collect()
+    applied
+        .zip(state.warnings_for_all(&objects))
+        .flat_map(of_item)
+        .collect()
 }
 
 /// Applies the items, retrying on conflicts. Returns the status and the warnings.

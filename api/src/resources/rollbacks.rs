@@ -153,9 +153,8 @@ fn admission_warnings(state: &State, steps: &[Step]) -> Vec<String> {
     });
     let objects: Vec<&Object> = objects.collect();
     let mut warnings = Vec::new();
-    for object in &objects {
-        let texts = state.warnings_for(object, &objects).into_iter();
-        warnings.extend(texts.map(|text| format!("{}: {text}", object.key())));
+    for (object, texts) in objects.iter().zip(state.warnings_for_all(&objects)) {
+        warnings.extend(texts.into_iter().map(|text| format!("{}: {text}", object.key())));
     }
     warnings
 }

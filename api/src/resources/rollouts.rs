@@ -28,7 +28,7 @@ use crate::resources::create_only::Received;
 use crate::resources::types::rollout::{RolloutObject, RolloutPhase, RolloutSpec, RolloutStatus};
 
 /// Objects in one review; more get 422. Of a change that affects more, routes with new endpoints are verified first.
-const MAX_OBJECTS: usize = 2000;
+const MAX_OBJECTS: usize = 15_000;
 
 /// Messages in a status; the rest are counted.
 const MAX_MESSAGES: usize = 16;

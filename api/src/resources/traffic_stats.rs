@@ -115,6 +115,7 @@ async fn page(
         let mut problems = serving::problems(&configured, now().into());
         let all = inventory_with(&configured, plan.as_deref(), &problems).into_iter();
         let visible = all.filter(|(key, _)| namespace.as_deref().is_none_or(|wanted| wanted == key.namespace()));
+        let visible = visible.filter(|(key, _)| may_select(&selection, key));
         let unfiltered = plan
             .map(|plan| serving::unfiltered_routes(&configured, &plan))
             .unwrap_or_default();
@@ -169,6 +170,15 @@ async fn page(
     })
     .await?;
     Ok(Listing { items, warnings, next })
+}
+
+/// Rules out other routes before their rows are made, of which there is one for each endpoint.
+fn may_select(selection: &Selection, key: &Key) -> bool {
+    let route = (selection.terms.iter()).find(|term| term.field == "spec.route" && term.equal);
+    match (key, route) {
+        (Key::Route(own) | Key::Endpoint(own, _), Some(wanted)) => wanted.value.rsplit('/').next() == Some(&own.name),
+        _ => true,
+    }
 }
 
 fn server_of(state: &State, key: &Key) -> Option<String> {

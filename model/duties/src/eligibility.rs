@@ -11,6 +11,7 @@ mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
 use std::time::Instant;
 
 use guideway_plan::NodeId;
@@ -64,7 +65,7 @@ pub struct AddressFacts {
     /// Whether a route on the address has a single writer.
     pub needs_lease: bool,
     /// The names of its other routes, which a node serves even while it is behind.
-    pub plain_routes: BTreeSet<String>,
+    pub plain_routes: Arc<BTreeSet<String>>,
     /// Whether it has one owner at a time, unlike a BGP address.
     pub has_owner: bool,
     /// Whether this node holds it.

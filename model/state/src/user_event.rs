@@ -2,7 +2,6 @@
 //!
 //! They are never replicated. Each node keeps the actions that it has handled since startup, and is queried on demand.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
 use guideway_resources::meta::{Uid, UnixMillis};
@@ -91,6 +90,8 @@ pub struct UserEvents {
     prefix: String,
     next: u64,
     kept: VecDeque<UserEvent>,
+    /// The number of events by namespace.
+    counts: BTreeMap<String, usize>,
 }
 
 impl UserEvents {
@@ -103,6 +104,7 @@ impl UserEvents {
             prefix: prefix.into(),
             next: 1,
             kept: VecDeque::new(),
+            counts: BTreeMap::new(),
         }
     }
 
@@ -118,14 +120,9 @@ impl UserEvents {
             return;
         }
         if self.kept.len() == UserEvents::KEPT {
-            let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-            for event in &self.kept {
-                *counts.entry(&event.about.namespace).or_default() += 1;
-            }
-            let rank = |event: &UserEvent| Reverse((counts.get(event.about.namespace.as_str()), event.act.is_common()));
-            let first = self.kept.iter().enumerate().min_by_key(|(_, event)| rank(event));
-            self.kept.remove(first.map_or(0, |(index, _)| index));
+            self.drop_one();
         }
+        *self.counts.entry(about.namespace.clone()).or_default() += 1;
         self.kept.push_back(UserEvent {
             id: format!("{}-{}", self.prefix, self.next),
             about,
@@ -141,6 +138,18 @@ impl UserEvents {
     /// The retained events, oldest first.
     pub fn kept(&self) -> impl Iterator<Item = &UserEvent> {
         self.kept.iter()
+    }
+
+    fn drop_one(&mut self) {
+        let most = self.counts.values().max();
+        let is_of_largest = |event: &UserEvent| self.counts.get(&event.about.namespace) == most;
+        let common = (self.kept.iter()).position(|event| event.act.is_common() && is_of_largest(event));
+        let index = common.or_else(|| self.kept.iter().position(is_of_largest));
+        if let Some(UserEvent { about, .. }) = self.kept.remove(index.unwrap_or(0))
+            && let Some(count) = self.counts.remove(&about.namespace).filter(|count| *count > 1)
+        {
+            self.counts.insert(about.namespace, count - 1);
+        }
     }
 
     fn merged_with(&self, about: &About, act: &Act, by: &str) -> Option<(Act, usize)> {

@@ -108,7 +108,10 @@ impl Forwarding {
         for listener in &in_kernel.listeners {
             for (name, route) in forwarded_by_name(listener) {
                 pools.push(Arc::clone(&route.pool));
-                subjects.insert((name.clone(), format!("{}/{}", route.namespace, route.name)));
+                subjects.insert((
+                    Arc::new(name.clone()),
+                    format!("{}/{}", route.namespace, route.name).into(),
+                ));
             }
             if let (ListenerService::Opaque(opaque), BindAddress::Exactly(address)) =
                 (&listener.service, listener.socket.address)
@@ -126,11 +129,14 @@ impl Forwarding {
                     ForwardingMode::Auto => auto_udp.extend(udp.map(|udp| (listener.socket, udp))),
                     _ => udp_listeners.extend(udp),
                 }
-                subjects.insert((opaque.name.clone(), format!("{}/{}", route.namespace, route.name)));
+                subjects.insert((
+                    Arc::new(opaque.name.clone()),
+                    format!("{}/{}", route.namespace, route.name).into(),
+                ));
             }
         }
         pools.extend(transparent::proxied_pools(&in_kernel));
-        self.reports.retain(&subjects);
+        self.reports.retain(subjects);
         let mut forwarded = self.forwarded();
         udp_listeners.extend(
             auto_udp
@@ -171,7 +177,13 @@ impl Forwarding {
 
     /// Switches the listeners in mode Auto between the proxy and NAT. Blocks.
     pub(crate) fn update_auto(&self, data_plane: &DataPlane) {
-        let (nat, mut has_new) = (self.forwarder.auto_candidates(), false);
+        let has_udp = !self.forwarded().auto_udp.is_empty();
+        let nat = if has_udp {
+            self.forwarder.auto_candidates()
+        } else {
+            BTreeSet::new()
+        };
+        let mut has_new = false;
         {
             let forwarded = &mut *self.forwarded();
             for (socket, udp) in &forwarded.auto_udp {

@@ -136,7 +136,7 @@ fn facts(node: &Node, log: &Log) -> Facts {
             serves_nothing: false,
         },
         needs_lease: true,
-        plain_routes: BTreeSet::new(),
+        plain_routes: Default::default(),
         has_owner: !node.floating.is_bgp,
         is_held: node.floating.holds(log),
         // A node that yields reports that as a problem.

@@ -187,7 +187,7 @@ fn a_leaving_node_offers_nothing() {
 fn node_without_a_lease_yields_unless_the_peer_has_lost_a_route_that_it_serves() {
     for (lost, yields) in [("n", true), ("p", false)] {
         let mut bed = Bed::new();
-        bed.address().plain_routes.insert("p".to_owned());
+        Arc::make_mut(&mut bed.address().plain_routes).insert("p".to_owned());
         bed.facts.leases = Condition::Failed;
         bed.lose("", lost);
         assert_eq!(bed.run(3_000).yields.contains_key(&ADDRESS), yields, "{lost}");

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -48,8 +49,9 @@ pub struct FloatingAddressStatus {
     /// How the pool announces it.
     pub announce: Announce,
     /// The objects that use it.
+    // Shared between versions, because there may be thousands and each new user makes another version.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub users: Vec<AddressUser>,
+    pub users: Vec<Arc<AddressUser>>,
     /// For a NAT source address, the only node that allocates its ports. The address returns there whenever it can.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub home: Option<String>,

@@ -1,5 +1,7 @@
 //! Warnings about a write that depend on other objects. Those that the object alone decides are in `guideway_resources::fields`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use guideway_resources::kind::Kind;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
@@ -19,13 +21,55 @@ use super::{BUILT_IN_CLASS, State};
 /// The state, plus the other objects in the same write.
 struct Context<'a> {
     state: &'a State,
-    together: &'a [&'a Object],
+    together: &'a Together<'a>,
+}
+
+/// The objects of one write, indexed because there may be thousands.
+struct Together<'a> {
+    objects: &'a [&'a Object],
+    by_key: BTreeMap<ObjectKey, &'a Object>,
+    /// The ClientTrafficPolicies by their targets.
+    client_policies: BTreeMap<ObjectKey, Vec<&'a Object>>,
+}
+
+impl<'a> Together<'a> {
+    fn new(objects: &'a [&'a Object]) -> Together<'a> {
+        let mut client_policies = BTreeMap::<_, Vec<_>>::new();
+        for object in objects {
+            if let Object::ClientTrafficPolicy(policy) = object {
+                let targets = policy.spec.target_refs.iter();
+                let targets = targets.filter_map(|target| target_key(target, &policy.metadata.namespace));
+                for target in BTreeSet::from_iter(targets) {
+                    client_policies.entry(target).or_default().push(*object);
+                }
+            }
+        }
+        Together {
+            objects,
+            by_key: objects.iter().map(|object| (object.key(), *object)).collect(),
+            client_policies,
+        }
+    }
 }
 
 impl State {
     /// Warnings about missing references and ineffective settings, for writing `object` `together` with other objects.
     pub fn warnings_for(&self, object: &Object, together: &[&Object]) -> Vec<String> {
+        self.warnings_among(object, &Together::new(together))
+    }
+
+    /// The warnings of each object in one write.
+    pub fn warnings_for_all(&self, objects: &[&Object]) -> Vec<Vec<String>> {
+        let together = Together::new(objects);
+        objects
+            .iter()
+            .map(|object| self.warnings_among(object, &together))
+            .collect()
+    }
+
+    fn warnings_among(&self, object: &Object, together: &Together<'_>) -> Vec<String> {
         let context = Context { state: self, together };
+        let together = together.objects;
         let mut warnings = Vec::new();
         match object {
             Object::Service(service) => {
@@ -51,11 +95,10 @@ impl State {
             Object::AcmeCertificate(certificate) => warnings.extend(self.acme_warning(certificate, together)),
             Object::Ban(ban) => warnings.extend(context.missing_gateways(ban)),
             Object::Backend(backend) if backend.spec.endpoints.iter().any(|endpoint| endpoint.quorum.is_some()) => {
-                let mut written = vec![object];
-                written.extend(together);
+                let written = [together, &[object]].concat();
                 let context = Context {
                     state: self,
-                    together: &written,
+                    together: &Together::new(&written),
                 };
                 let key = object.key();
                 let routes = self.index.routes_of_backend.iter_of(&key);
@@ -76,12 +119,12 @@ impl State {
         if let Some(policy) = object.as_policy() {
             context.policy(&policy, &mut warnings);
         }
-        warnings.extend(self.refusing_listeners(object, together));
+        warnings.extend(self.refusing_listeners(object, context.together));
         warnings
     }
 
     /// Listeners that will refuse every client, because the object requires client certificates that they cannot verify.
-    fn refusing_listeners(&self, object: &Object, together: &[&Object]) -> Vec<String> {
+    fn refusing_listeners(&self, object: &Object, together: &Together<'_>) -> Vec<String> {
         let owners: Vec<ObjectKey> = match object {
             Object::Gateway(_) | Object::ListenerSet(_) => vec![object.key()],
             Object::ClientTrafficPolicy(policy) if policy.spec.client_certificate.is_some() => {
@@ -93,7 +136,7 @@ impl State {
             _ => return Vec::new(),
         };
         let mut after = self.clone();
-        let written = together.iter().copied().filter(|other| owners.contains(&other.key()));
+        let written = owners.iter().filter_map(|owner| together.by_key.get(owner).copied());
         for object in written.chain([object]) {
             let before = after.objects.insert(object.key(), object.clone());
             after.index.relink(before.as_ref(), Some(object));
@@ -144,14 +187,7 @@ impl Context<'_> {
     }
 
     fn get(&self, key: &ObjectKey) -> Option<&Object> {
-        let is_match = |object: &&Object| {
-            object.kind() == key.kind && object.meta().name == key.name && object.meta().namespace == key.namespace
-        };
-        self.together
-            .iter()
-            .copied()
-            .find(is_match)
-            .or_else(|| self.state.get(key))
+        self.together.by_key.get(key).copied().or_else(|| self.state.get(key))
     }
 
     fn class_error(&self, gateway: &Gateway) -> Option<String> {
@@ -369,7 +405,8 @@ impl Context<'_> {
         listener: &'a str,
     ) -> impl Iterator<Item = &'a ClientTrafficPolicy> {
         let stored = self.state.index.policies_of_target.iter_of(owner);
-        let objects = (stored.filter_map(|policy| self.get(&policy.key))).chain(self.together.iter().copied());
+        let written_too = self.together.client_policies.get(owner).into_iter().flatten();
+        let objects = (stored.filter_map(|policy| self.get(&policy.key))).chain(written_too.copied());
         let others = objects.filter_map(|object| match object {
             Object::ClientTrafficPolicy(policy) if policy.metadata.name != written.metadata.name => Some(&**policy),
             _ => None,

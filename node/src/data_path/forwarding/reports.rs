@@ -12,7 +12,11 @@ use guideway_plan::plan::{Entry, ListenerName, Pool};
 use guideway_resources::resource::ForwardingMode;
 use tokio::sync::Notify;
 
-type FailureCounts = BTreeMap<(Arc<ListenerName>, Arc<str>), Counts>;
+/// A listener and a route.
+type Key = (Arc<ListenerName>, Arc<str>);
+
+/// `None` until the route has had a session.
+type FailureCounts = BTreeMap<Key, Option<Box<Counts>>>;
 
 pub(super) struct Reports {
     reporter: ExternalReporter,
@@ -31,18 +35,18 @@ impl Reports {
         }
     }
 
-    pub(super) fn retain(&self, subjects: &BTreeSet<(ListenerName, String)>) {
+    pub(super) fn retain(&self, subjects: BTreeSet<Key>) {
         let mut symptoms = self.failure_counts();
-        let keys = subjects
-            .iter()
-            .map(|(listener, route)| (Arc::new(listener.clone()), Arc::from(route.as_str())));
-        *symptoms = keys
-            .map(|key| (key.clone(), symptoms.get(&key).copied().unwrap_or_default()))
-            .collect();
+        let kept = subjects.into_iter().map(|key| {
+            let counts = symptoms.get_mut(&key).and_then(Option::take);
+            (key, counts)
+        });
+        *symptoms = kept.collect();
     }
 
     pub(super) fn add_to(&self, all: &mut BTreeMap<Subject, Counts>) {
         for ((listener, route), own) in self.failure_counts().iter() {
+            let Some(own) = own else { continue };
             let (listener, route) = ((**listener).clone(), route.to_string());
             let sum = all.entry(Subject { listener, route }).or_default();
             sum.seen.iter_mut().zip(own.seen).for_each(|(sum, own)| *sum += own);
@@ -119,6 +123,7 @@ impl Observer for Reports {
         };
         for run in reports.chunk_by(is_same_route) {
             if let Some(counts) = symptoms.get_mut(&(Arc::clone(&run[0].row.listener), Arc::clone(&run[0].row.route))) {
+                let counts = counts.get_or_insert_default();
                 run.iter().for_each(|report| count_failure(counts, report));
             }
         }

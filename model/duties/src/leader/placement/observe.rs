@@ -84,7 +84,7 @@ fn address<'a>(
             preferred: policy.preferred_nodes.iter().filter_map(node).collect(),
             failback_after: policy.failback_delay(),
         },
-        users: status.users.iter().map(number).collect(),
+        users: status.users.iter().map(AsRef::as_ref).map(number).collect(),
         order: assignment.order,
         owner,
         is_routed: assignment.hook.is_none()

@@ -174,10 +174,8 @@ impl State {
         }
         if uses {
             let pool = self.address_pool_of(address);
-            users.push(AddressUser::of(
-                user,
-                pool.is_some_and(|pool| pool.spec.purpose == PoolPurpose::Source),
-            ));
+            let is_source = pool.is_some_and(|pool| pool.spec.purpose == PoolPurpose::Source);
+            users.push(Arc::new(AddressUser::of(user, is_source)));
             self.index.allocations.of_user.insert((user.clone(), address));
         } else {
             self.index.allocations.of_user.remove(&(user.clone(), address));

@@ -2,16 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_duties::eligibility::{Fault, Findings, passes_writer_check};
 use guideway_forwarding::{HostProblem, support};
+use guideway_plan::Plan;
 use guideway_plan::floating::ProblemKind;
-use guideway_plan::node::BindAddress;
 use guideway_plan::plan::{EndpointPhase, Pool};
-use guideway_plan::{NodeId, Plan};
 use guideway_resources::resource::ForwardingMode;
-use guideway_state::State;
 use guideway_vip::{Announcer, Reachability, View};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -32,9 +31,41 @@ pub(super) struct Round {
     /// The addresses of routes with a single writer.
     pub(super) leased: BTreeSet<IpAddr>,
     /// The other routes of each address.
-    pub(super) plain_routes: BTreeMap<IpAddr, BTreeSet<String>>,
+    pub(super) plain_routes: BTreeMap<IpAddr, Arc<BTreeSet<String>>>,
     /// The addresses that `withdrawWhenDown` withdraws.
     pub(super) withdrawn: BTreeSet<IpAddr>,
+}
+
+/// The routes on the node's floating addresses, which are listed again only for another plan or other addresses.
+#[derive(Default)]
+struct Routes {
+    plan: Option<Arc<Plan>>,
+    /// The addresses that have an interface.
+    addresses: BTreeSet<IpAddr>,
+    targets: Vec<Target>,
+    plain: BTreeMap<IpAddr, Arc<BTreeSet<String>>>,
+    nat_listeners: BTreeSet<IpAddr>,
+}
+
+impl Routes {
+    /// Returns whether they have changed.
+    fn update(&mut self, plan: Option<Arc<Plan>>, view: &View) -> bool {
+        let with_interface = (view.reports.iter()).filter(|(_, report)| {
+            (report.problem.as_ref()).is_none_or(|problem| problem.kind != ProblemKind::NoInterface)
+        });
+        let addresses = BTreeSet::from_iter(with_interface.map(|(address, _)| *address));
+        if self.plan.as_ref().map(Arc::as_ptr) == plan.as_ref().map(Arc::as_ptr) && self.addresses == addresses {
+            return false;
+        }
+        self.targets = plan.as_ref().map(|plan| targets(plan, &addresses)).unwrap_or_default();
+        self.nat_listeners = plan.as_deref().map(nat_listeners).unwrap_or_default();
+        self.plain.clear();
+        for target in self.targets.iter().filter(|target| !target.has_single_writer) {
+            Arc::make_mut(self.plain.entry(target.address).or_default()).insert(target.route.clone());
+        }
+        (self.plan, self.addresses) = (plan, addresses);
+        true
+    }
 }
 
 /// Publishes a round after the other while there are floating addresses.
@@ -44,26 +75,25 @@ pub(super) async fn follow(
     mut views: watch::Receiver<View>,
     rounds: &watch::Sender<Round>,
 ) {
-    let mut probes = Probes::default();
+    let (mut probes, mut routes) = (Probes::default(), Routes::default());
     while views.wait_for(|view| !view.reports.is_empty()).await.is_ok() {
-        let (view, state, plan) = (views.borrow().clone(), data_path.state(), data_path.plan());
-        let targets = (plan.as_ref().map(|plan| targets(plan, &view, &state, data_path.node()))).unwrap_or_default();
-        probes.round(data_path, &targets).await;
-        let end = Instant::now() + ROUND;
-        let mut plain_routes = BTreeMap::<IpAddr, BTreeSet<String>>::new();
-        for target in targets.iter().filter(|target| !target.has_single_writer) {
-            plain_routes
-                .entry(target.address)
-                .or_default()
-                .insert(target.route.clone());
+        let (view, state) = (views.borrow().clone(), data_path.state());
+        if routes.update(data_path.plan(), &view) {
+            probes.set_targets(&routes.targets);
         }
+        let mut leased = BTreeSet::new();
+        for target in routes.targets.iter_mut().filter(|target| target.has_single_writer) {
+            let route = state.pool_route(target.pool);
+            target.passes_writer_check = route.and_then(|(key, _)| passes_writer_check(&state, data_path.node(), &key));
+            leased.insert(target.address);
+        }
+        probes.round(data_path, &routes.targets).await;
+        let end = Instant::now() + ROUND;
         rounds.send_replace(Round {
-            findings: find_faults(data_path, &view, &targets, &probes),
-            leased: (targets.iter().filter(|target| target.has_single_writer))
-                .map(|target| target.address)
-                .collect(),
-            plain_routes,
-            withdrawn: withdrawal::addresses(&state, plan.as_deref()),
+            findings: find_faults(data_path, &view, &routes, &probes),
+            leased,
+            plain_routes: routes.plain.clone(),
+            withdrawn: withdrawal::addresses(&state, routes.plan.as_deref()),
         });
         if let Some(addresses) = data_path
             .block_on_forwarder(|forwarder| forwarder.peer_addresses())
@@ -75,32 +105,28 @@ pub(super) async fn follow(
     }
 }
 
-fn targets(plan: &Plan, view: &View, state: &State, node: NodeId) -> Vec<Target> {
+fn targets(plan: &Plan, addresses: &BTreeSet<IpAddr>) -> Vec<Target> {
     let mut targets = Vec::new();
     for listener in &plan.listeners {
-        let BindAddress::Exactly(address) = listener.socket.address else {
+        let Some(address) = listener
+            .socket
+            .address
+            .resolve(None)
+            .filter(|address| addresses.contains(address))
+        else {
             continue;
         };
-        let problem = view
-            .reports
-            .get(&address)
-            .map(|report| report.problem.as_ref().map(|problem| problem.kind));
-        if matches!(problem, None | Some(Some(ProblemKind::NoInterface))) {
-            continue;
-        }
         targets.extend(listener.service.routes().into_iter().map(|route| {
+            let endpoints = probed_endpoints(&route.pool);
             Target {
                 address,
                 route: format!("{}/{}", route.namespace, route.name),
-                endpoints: probed_endpoints(&route.pool),
+                hosts: endpoints.iter().map(SocketAddr::ip).collect(),
+                endpoints,
                 is_nat: support::mode(route) == ForwardingMode::Nat && !support::preserves_client_address(route),
+                pool: route.pool.number,
                 has_single_writer: route.pool.has_single_writer,
-                passes_writer_check: (route
-                    .pool
-                    .has_single_writer
-                    .then(|| state.pool_route(route.pool.number))
-                    .flatten())
-                .and_then(|(key, _)| passes_writer_check(state, node, &key)),
+                passes_writer_check: None,
             }
         }));
     }
@@ -135,7 +161,8 @@ fn has_lost_sources(data_path: &DataPath, view: &View, is_ipv4: bool) -> bool {
     owners.peek().is_some() && owners.all(|owner| owner.is_some_and(|owner| owner.node != node))
 }
 
-fn find_faults(data_path: &DataPath, view: &View, targets: &[Target], probes: &Probes) -> BTreeMap<IpAddr, Findings> {
+fn find_faults(data_path: &DataPath, view: &View, routes: &Routes, probes: &Probes) -> BTreeMap<IpAddr, Findings> {
+    let targets = &routes.targets;
     let problems = data_path.forwarding().forwarder.host_problems();
     let of_program = [
         problems
@@ -146,7 +173,7 @@ fn find_faults(data_path: &DataPath, view: &View, targets: &[Target], probes: &P
             .then_some(Fault::NoFlows),
     ];
     // A source address serves every NAT listener, and a listener needs its node's source address, so they all move together.
-    let mut nat = data_path.plan().map(|plan| nat_listeners(&plan)).unwrap_or_default();
+    let mut nat = routes.nat_listeners.clone();
     nat.extend(data_path.state().source_addresses().into_keys());
     let problem = |address| Some(view.reports.get(address)?.problem.as_ref()?.kind);
     let no_carrier = nat

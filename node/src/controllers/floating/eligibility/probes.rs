@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use guideway_forwarding::ProbeResults;
 use guideway_plan::fair;
+use guideway_plan::pin::PoolNumber;
 use guideway_vip::{Groups, Pinger, Reachability};
 
 use crate::data_path::DataPath;
@@ -17,7 +18,10 @@ pub(super) struct Target {
     pub(super) address: IpAddr,
     pub(super) route: String,
     pub(super) endpoints: Vec<SocketAddr>,
+    /// Their addresses.
+    pub(super) hosts: Vec<IpAddr>,
     pub(super) is_nat: bool,
+    pub(super) pool: PoolNumber,
     pub(super) has_single_writer: bool,
     /// `None` without a single writer or without a health check.
     pub(super) passes_writer_check: Option<bool>,
@@ -26,6 +30,8 @@ pub(super) struct Target {
 #[derive(Default)]
 pub(super) struct Probes {
     pinger: Option<Pinger>,
+    /// The hosts to ping, and the number of groups that are left out.
+    ping_groups: (BTreeSet<Vec<IpAddr>>, usize),
     syn_groups: Groups<SocketAddr>,
     /// The endpoints that got a SYN in the last round.
     sent: BTreeSet<SocketAddr>,
@@ -33,17 +39,21 @@ pub(super) struct Probes {
 }
 
 impl Probes {
+    pub(super) fn set_targets(&mut self, targets: &[Target]) {
+        self.ping_groups = bounded(targets.iter().map(|target| (target.address, target.hosts.clone())));
+    }
+
     /// Evaluates the last round and starts the next.
     pub(super) async fn round(&mut self, data_path: &DataPath, targets: &[Target]) {
         if self.pinger.is_none() {
             self.pinger = Pinger::open().ok();
         }
-        let (groups, skipped) = bounded(targets.iter().map(|target| (target.address, hosts(target))));
+        let (groups, skipped) = self.ping_groups.clone();
         if let Some(pinger) = &mut self.pinger {
             pinger.round(groups);
         }
         let pings = self.pinger.as_ref().map(Pinger::groups);
-        let filtered = (targets.iter()).filter(|target| pings.is_none_or(|pings| pings.is_filtered(&hosts(target))));
+        let filtered = (targets.iter()).filter(|target| pings.is_none_or(|pings| pings.is_filtered(&target.hosts)));
         let (groups, skipped_syns) = bounded(filtered.map(|target| (target.address, target.endpoints.clone())));
         metrics::gauge!(crate::telemetry::metrics::list::REACHABILITY_GROUPS_SKIPPED.name)
             .set(skipped.max(skipped_syns) as f64);
@@ -59,11 +69,11 @@ impl Probes {
 
     pub(super) fn reachability(&self, target: &Target) -> Reachability<()> {
         let pings = self.pinger.as_ref().map(Pinger::groups);
-        let pinged = pings.map(|pings| pings.reachability(&hosts(target)));
+        let pinged = pings.map(|pings| pings.reachability(&target.hosts));
         // A new writer may never have answered this node.
         let is_writer_silent = target.has_single_writer
             && !target.endpoints.is_empty()
-            && pings.is_some_and(|pings| pings.is_filtered(&hosts(target)));
+            && pings.is_some_and(|pings| pings.is_filtered(&target.hosts));
         match (
             pinged.unwrap_or_default(),
             self.syn_groups.reachability(&target.endpoints),
@@ -83,10 +93,6 @@ impl Probes {
         let mut usable = usable.peekable();
         target.is_nat && usable.peek().is_some() && usable.all(|endpoint| self.results.blocked.contains(endpoint))
     }
-}
-
-fn hosts(target: &Target) -> Vec<IpAddr> {
-    target.endpoints.iter().map(SocketAddr::ip).collect()
 }
 
 /// The groups to probe, and the number of the others.
