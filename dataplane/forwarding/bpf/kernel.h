@@ -79,6 +79,7 @@ HELPER(86, long, sk_release, void *socket);
 HELPER(99, struct bpf_sock *, skc_lookup_tcp, struct __sk_buff *skb, void *tuple, u32 size, u64 netns, u64 flags);
 HELPER(118, u64, jiffies, void);
 HELPER(130, long, ringbuf_output, void *ring, void *data, u64 size, u64 flags);
+HELPER(134, u64, ringbuf_query, void *ring, u64 what);
 HELPER(152, long, redirect_neigh, u32 ifindex, struct bpf_redir_neigh *next_hop, int size, u64 flags);
 HELPER(160, u64, coarse_now_ns, void);
 

@@ -402,9 +402,13 @@ MAP(fragments, MAP_LRU_HASH, struct tuple, u32, 1, 0);
 /* Copies of those entries, which each listener adds only at its own pace. */
 MAP(reserved_fragments, MAP_LRU_HASH, struct tuple, u32, 1, 0);
 
+enum { EVENT_BYTES = 1 << 19, EVENT_PACE_BITS = 12, BPF_RB_AVAIL_DATA = 0 };
+
 struct {
-	MAP_FIELDS(MAP_RINGBUF, 1 << 19, 0);
+	MAP_FIELDS(MAP_RINGBUF, EVENT_BYTES, 0);
 } events SECTION(".maps");
+/* By a hash of the destination of the reported packet. */
+MAP(event_paces, MAP_ARRAY, u32, struct pace, 1 << EVENT_PACE_BITS, 0);
 
 struct table {
 	MAP_FIELDS(MAP_ARRAY, 1, BPF_F_INNER_MAP);
@@ -481,11 +485,29 @@ INLINE void mask_address(union address *masked, const union address *address, s3
 	masked->half[1] = address->half[1] & prefix_mask(prefix - 64);
 }
 
+/* Whether the ring has room for an event that a client has caused. Once it is half full, each listener may add a thousand a second, and the
+ * last eighth is left to probes. */
+INLINE int has_event_room(const struct tuple *tuple)
+{
+	u64 used = ringbuf_query(&events, BPF_RB_AVAIL_DATA);
+	if (used < EVENT_BYTES / 2)
+		return 1;
+	u64 listener = tuple->destination.half[0] ^ tuple->destination.half[1] ^ tuple->destination_port ^ tuple->protocol << 16;
+	struct pace *pace = element(&event_paces, listener * 0x9e3779b97f4a7c15 >> (64 - EVENT_PACE_BITS));
+	if (!pace || used >= EVENT_BYTES / 8 * 7)
+		return 0;
+	return keeps_pace(pace, 1000000, 100000000);
+}
+
 /* Reports the current packet to user space. */
 GLOBAL int report(struct __sk_buff *skb, u32 kind, u32 value)
 {
 	SCRATCH(PACKET, 0);
 	const struct packet *p = &s->packet;
+	if (kind != EVENT_PROBE && kind != EVENT_PEER_PROBE && !has_event_room(&p->tuple)) {
+		count(EVENTS_LOST);
+		return 0;
+	}
 	s->event.tuple = p->tuple;
 	s->event.kind = kind;
 	s->event.value = value;

@@ -34,6 +34,7 @@ mod services;
 mod source_choice;
 mod stream_source;
 mod syn_samples;
+mod table_store;
 mod tickles;
 mod traces;
 mod transfers;
@@ -51,7 +52,7 @@ use guideway_plan::ban::BanTable;
 use guideway_plan::lease::WriterLeases;
 use guideway_plan::node::SocketKey;
 use guideway_plan::pin::{Pins, PoolNumber};
-use guideway_plan::plan::{ListenerName, PoolId};
+use guideway_plan::plan::ListenerName;
 use rustix::time::{ClockId, clock_gettime};
 
 use self::auto::AutoModes;
@@ -70,6 +71,7 @@ pub(crate) use self::routes::Routes;
 use self::running::Running;
 use self::second_chance::Announcers;
 pub(crate) use self::services::{AutoKey, Services};
+pub(crate) use self::table_store::{Avoided, Batch};
 use self::tickles::Tickles;
 use crate::connections::SharedList;
 use crate::kernel::{Attachments, Kernel, LoadError, Slots};
@@ -90,7 +92,7 @@ pub(crate) struct Inputs {
     pub(crate) pins: Arc<Pins>,
     pub(crate) bans: Arc<BanTable>,
     writer_leases: Arc<WriterLeases>,
-    pub(crate) avoided: BTreeSet<(PoolId, SocketAddr)>,
+    pub(crate) avoided: Avoided,
     /// The endpoints that single clients avoid, each after its pool and that client.
     pub(crate) client_ejections: BTreeSet<(PoolNumber, IpAddr, SocketAddr)>,
     /// UDP flows that stay with the proxy, by listener and client.
@@ -148,6 +150,8 @@ pub(crate) struct Engine {
     pub(crate) proxy_sources: Arc<ArcSwapOption<ProxySources>>,
     pub(crate) tracer: Option<Arc<Tracer>>,
     last_change: idle::LastChange,
+    /// When new results of probes may next change the routes in mode Auto.
+    next_decisions: i64,
     metrics: Metrics,
 }
 
@@ -217,6 +221,7 @@ impl Engine {
             proxy_sources: Arc::default(),
             tracer: None,
             last_change: idle::LastChange::default(),
+            next_decisions: 0,
             metrics: Metrics::register(),
         }
     }

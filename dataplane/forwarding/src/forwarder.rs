@@ -134,7 +134,9 @@ impl Forwarder {
         let mut refused: BTreeSet<_> = (services.refused.keys())
             .map(|(socket, subject)| (*socket, subject.route.clone()))
             .collect();
-        let mut engine = self.shared.engine();
+        let mut engine = self
+            .shared
+            .with_tables(|engine| engine.missing_tables(Some(&services), None));
         engine.set_services(services);
         engine.reconcile(true);
         (self.shared.scanned).fetch_min(engine.scanned_generation(), Ordering::AcqRel);
@@ -207,11 +209,15 @@ impl Forwarder {
         self.shared.engine().set_pins(pins);
     }
 
-    /// Replaces the endpoints that get no new flow from this node while their pool has others.
+    /// Replaces the endpoints that get no new flow from this node while their pool has others. Blocks until the kernel has them.
     pub fn avoid(&self, endpoints: BTreeSet<(PoolId, SocketAddr)>) {
-        let mut engine = self.shared.engine();
-        engine.is_stale |= engine.inputs.avoided != endpoints;
-        engine.inputs.avoided = endpoints;
+        if self.shared.engine().inputs.avoided != endpoints {
+            let mut engine = self
+                .shared
+                .with_tables(|engine| engine.missing_tables(None, Some(&endpoints)));
+            (engine.inputs.avoided, engine.is_stale) = (endpoints, true);
+            engine.reconcile(false);
+        }
     }
 
     /// Replaces the endpoints that get no new UDP flow of one client, each after its pool and that client.

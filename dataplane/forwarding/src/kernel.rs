@@ -10,6 +10,7 @@ mod mirror;
 mod probe;
 mod routes;
 mod slots;
+mod tables;
 mod tcx;
 mod timings;
 mod traces;
@@ -20,7 +21,7 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use aya::maps::{Array, ArrayOfMaps, Map, MapData, MapError, PerCpuArray, ProgramArray, RingBuf};
+use aya::maps::{Array, Map, MapData, MapError, PerCpuArray, ProgramArray, RingBuf};
 use aya::programs::{ProgramError, SchedClassifier, TestRun as _, TestRunOptions};
 use aya::{Ebpf, EbpfError, EbpfLoader, VerifierLogLevel};
 use rustix::thread::{CapabilitySet, capabilities};
@@ -34,6 +35,7 @@ pub(crate) use self::mirror::Mirror;
 pub use self::probe::{Privileges, probe};
 use self::routes::RouteTrie;
 pub(crate) use self::slots::{Slot, Slots};
+pub(crate) use self::tables::TableArray;
 pub(crate) use self::timings::{TimingSlot, Timings};
 use self::traces::TraceMaps;
 use crate::abi::{self, CHUNK_BYTES, Code, Counter, Hop, Mapping, OPERATIONS, Operation};
@@ -58,8 +60,6 @@ const PROGRAMS: [&str; 10] = [
 
 const ETHERNET_HEADER: usize = 14;
 const MAX_TCP_OPTIONS: usize = 40;
-/// `BPF_F_INNER_MAP`: the tables may differ in length.
-const INNER_MAP: u32 = 1 << 12;
 /// Ports of all forwarded listeners together; a listener beyond that is refused.
 pub(crate) const MAX_PORTS: u32 = 131_072;
 /// Clients whose rate or path MTU is tracked, and sockets that may be handed over. The least recently used is forgotten.
@@ -195,7 +195,7 @@ pub(crate) struct Kernel {
     pub(crate) lookups: Arc<Lookups>,
     pub(crate) events: RingBuf<MapData>,
     pub(crate) traces: TraceMaps,
-    tables: ArrayOfMaps<MapData, Array<MapData, Chunk>>,
+    pub(crate) tables: TableArray,
     state: Array<MapData, abi::State>,
     counters: PerCpuArray<MapData, u64>,
     /// The kernel empties the map when its last descriptor is closed.
@@ -251,7 +251,7 @@ impl Kernel {
             lookups: Arc::new(Lookups::new(slots, dirty, &mut take)?),
             events: take("events")?.try_into()?,
             traces: TraceMaps::new(take("trace_filters")?, take("trace_counts")?, take("trace_events")?)?,
-            tables: take("tables")?.try_into()?,
+            tables: TableArray::new(take("tables")?).ok_or(LoadError::Missing("tables"))?,
             state: take(".data.state")?.try_into()?,
             counters: take("counters")?.try_into()?,
             _stages: stages,
@@ -280,15 +280,6 @@ impl Kernel {
     pub(crate) fn counter(&self, counter: Counter) -> u64 {
         let values = self.counters.get(&(counter as u32), 0);
         values.map_or(0, |values| values.iter().sum())
-    }
-
-    /// Replaces a table in one step.
-    pub(crate) fn set_table(&mut self, index: u32, chunks: &[Chunk]) -> Result<(), MapError> {
-        let mut table = Array::<MapData, Chunk>::create(u32::try_from(chunks.len()).unwrap_or(u32::MAX), INNER_MAP)?;
-        for (chunk, place) in chunks.iter().zip(0..) {
-            table.set(place, chunk, 0)?;
-        }
-        self.tables.set(index, &table, 0)
     }
 
     /// Runs operations on the flow table, and leaves each one's result in its `slot`.

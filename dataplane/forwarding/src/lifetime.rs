@@ -165,14 +165,14 @@ pub(crate) fn judge(flow: &Flow, terms: &FlowSettings, situation: &Situation) ->
     let makes_room = situation.are_half_open_crowded && !flow.is_assured() && !flow.is_affinity_entry();
     let silence = silence(flow, terms, situation, makes_room);
     if !situation.is_carrier || flow.is_affinity_entry() {
-        let patience = match (flow.has(flag::HALF_OPEN) || !flow.is_tcp(), flow.is_affinity_entry()) {
+        let margin = match (flow.has(flag::HALF_OPEN) || !flow.is_tcp(), flow.is_affinity_entry()) {
             (_, true) if terms.gone.is_some() => return Verdict::Forget,
             (true, _) if makes_room => REPORT_DELAY,
             (_, true) if situation.is_carrier => 0,
             (_, true) => terms.report_interval(),
             (_, false) => LONGEST_REPORT_INTERVAL + HALF_OPEN,
         };
-        return until(flow.seen + silence + patience, Verdict::Forget);
+        return until(flow.seen + silence + margin, Verdict::Forget);
     }
     if let Some(reason) = ending(flow).or(terms.gone) {
         // A short connection is a session only once its handshake is verified. If it has changed nodes, its first node has yet to report

@@ -80,6 +80,27 @@ pub(crate) struct Status {
     pub(crate) local_endpoints: BTreeMap<SocketAddr, bool>,
 }
 
+impl Status {
+    /// Whether the fields are equal from which the program's maps are written.
+    pub(crate) fn is_same_for_maps(&self, other: &Status) -> bool {
+        let Status {
+            is_running,
+            has_table,
+            has_flows: _,
+            record_key,
+            held,
+            local,
+            addresses,
+            auto_nat: _,
+            auto_failed: _,
+            local_endpoints,
+        } = self;
+        (is_running, has_table, record_key) == (&other.is_running, &other.has_table, &other.record_key)
+            && (held, local, addresses) == (&other.held, &other.local, &other.addresses)
+            && *local_endpoints == other.local_endpoints
+    }
+}
+
 /// The fields of a [`Status`] that a prefix carries.
 type Extension = (BTreeSet<AutoKey>, BTreeMap<SocketAddr, bool>);
 

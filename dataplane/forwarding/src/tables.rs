@@ -2,15 +2,16 @@
 //!
 //! Each row holds what the proxy would select for it, after drains, health and this node's routes, so the program needs one lookup.
 
+mod rows;
 mod schedule;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use guideway_plan::plan::{
-    Algorithm, Choice, EndpointPhase, Entry, KeyKind, LimitScope, NoChoice, Pool, SourceFilter, Why,
-};
+use guideway_plan::pin::PoolNumber;
+use guideway_plan::plan::{Algorithm, EndpointPhase, Entry, KeyKind, LimitScope, Pool, SourceFilter, Why};
 
+use self::rows::RowInputs;
 use crate::abi::{self, CHUNK_BYTES, TableHeader, endpoint_flag};
 use crate::cluster_limits::{ClusterShare, counts_replicas};
 use crate::kernel::Chunk;
@@ -50,7 +51,32 @@ pub(crate) struct LocalView {
     pub(crate) share: ClusterShare,
 }
 
-pub(crate) fn of_pool(pool: &Pool, reach: &LocalView) -> Vec<Chunk> {
+/// A pool's table before its rows are computed, which takes a millisecond. Pools with equal layouts can share a table.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Layout {
+    /// Encoded, as [`abi::Entry`].
+    entries: Vec<u8>,
+    primary_tries: u32,
+    last_primary: u32,
+    turns: Vec<u16>,
+    /// Set unless the algorithm is Maglev, because the program keeps one position in the schedule for each table.
+    owner: Option<PoolNumber>,
+    rows: RowInputs,
+}
+
+impl Layout {
+    /// `pool` is the one that the layout was made from.
+    pub(crate) fn encode(&self, pool: &Pool) -> Vec<Chunk> {
+        let header = TableHeader {
+            primary_tries: self.primary_tries,
+            last_primary: self.last_primary,
+            ..TableHeader::default()
+        };
+        encode(header, &self.entries, &self.rows.compute(pool), &self.turns)
+    }
+}
+
+pub(crate) fn of_pool(pool: &Pool, reach: &LocalView) -> Layout {
     let sorted: BTreeMap<SocketAddr, u16> = (reach.usable.union(&reach.unreachable))
         .filter_map(|entry| Some((pool.address(*entry)?, *entry)))
         .collect();
@@ -87,26 +113,23 @@ pub(crate) fn of_pool(pool: &Pool, reach: &LocalView) -> Vec<Chunk> {
         encoded.weight = u32::try_from(weight).unwrap_or(u32::MAX);
     }
     let has_standby = (1..chain.len()).contains(&primaries);
-    let header = TableHeader {
+    let takers = if primaries > 0 {
+        &chain[..primaries]
+    } else {
+        &chain[..chain.len().min(1)]
+    };
+    Layout {
+        entries: bytemuck::cast_slice(&entries).to_vec(),
         primary_tries: if has_standby {
             length(primaries.min(PRIMARY_TRIES))
         } else {
             u32::MAX
         },
         last_primary: chain[..primaries].last().map_or(NO_ENDPOINT, index).into(),
-        ..TableHeader::default()
-    };
-    let takers = if primaries > 0 {
-        &chain[..primaries]
-    } else {
-        &chain[..chain.len().min(1)]
-    };
-    encode(
-        header,
-        &entries,
-        &rows(pool, reach.kind, takers, &indexes),
-        &turns(pool, &chain[..primaries], &indexes),
-    )
+        turns: turns(pool, &chain[..primaries], &indexes),
+        owner: (pool.balancing.algorithm != Algorithm::Maglev).then_some(pool.number),
+        rows: RowInputs::new(pool, reach.kind, takers.to_vec(), indexes),
+    }
 }
 
 /// The round robin schedule over the healthy endpoints; empty for Maglev.
@@ -167,40 +190,6 @@ fn encode_endpoint(pool: &Pool, reach: &LocalView, address: SocketAddr, entry: u
     }
 }
 
-/// A row whose endpoint is not among `takers` gets the next one along the table that is, as in the proxy's redispatch.
-fn rows(pool: &Pool, kind: KeyKind, takers: &[u16], indexes: &[u16]) -> Vec<u16> {
-    let mut takes = vec![false; indexes.len()];
-    takers.iter().for_each(|entry| takes[usize::from(*entry)] = true);
-    let size = pool.table.size().rows();
-    let owner = |row| pool.table.owner(row).filter(|entry| takes[usize::from(*entry)]);
-    let mut along = (0..size).find_map(owner);
-    let mut rows = vec![NO_ENDPOINT; size];
-    for row in (0..size).rev() {
-        along = owner(row).or(along);
-        // The lowest hash that falls on the row.
-        let hash = ((row as u64) << 32).div_ceil(size as u64) << 32;
-        let substitute = || along.or_else(|| takers.get(row.checked_rem(takers.len())?).copied());
-        let (entry, why) = match pool.choose(kind, hash, None) {
-            Ok(Choice { entry, why }) if takes[usize::from(entry)] => (Some(entry), why),
-            Err(NoChoice::Rejected) => {
-                rows[row] = REJECTED;
-                continue;
-            }
-            // Every node replaces an endpoint of the other address family in the same way.
-            Ok(Choice { entry, why }) if kind == KeyKind::Client && indexes[usize::from(entry)] == NO_ENDPOINT => {
-                (substitute(), why)
-            }
-            Ok(_) | Err(NoChoice::NoEndpoint) => (substitute(), Why::Redispatch),
-        };
-        let why = (0..4)
-            .zip(WHYS)
-            .find(|(_, known)| *known == why)
-            .map_or(0, |(number, _)| number);
-        rows[row] = entry.map_or(NO_ENDPOINT, |entry| indexes[usize::from(entry)] | why << 14);
-    }
-    rows
-}
-
 pub(crate) fn of_acl(filter: &SourceFilter, is_ipv4: bool) -> Vec<Chunk> {
     let (admits, boundaries): (bool, Vec<IpAddr>) = filter.boundaries(is_ipv4);
     let entries = boundaries.into_iter().map(|boundary| abi::Entry {
@@ -211,7 +200,7 @@ pub(crate) fn of_acl(filter: &SourceFilter, is_ipv4: bool) -> Vec<Chunk> {
         admits: admits.into(),
         ..TableHeader::default()
     };
-    encode(header, &entries.collect::<Vec<abi::Entry>>(), &[], &[])
+    encode(header, bytemuck::cast_slice(&Vec::from_iter(entries)), &[], &[])
 }
 
 /// A table that selects and admits nothing.
@@ -219,10 +208,9 @@ pub(crate) fn empty() -> Vec<Chunk> {
     encode(TableHeader::default(), &[], &[], &[])
 }
 
-fn encode(header: TableHeader, entries: &[abi::Entry], rows: &[u16], turns: &[u16]) -> Vec<Chunk> {
-    let entry_bytes: &[u8] = bytemuck::cast_slice(entries);
+fn encode(header: TableHeader, entry_bytes: &[u8], rows: &[u16], turns: &[u16]) -> Vec<Chunk> {
     let header = TableHeader {
-        entries: length(entries.len()),
+        entries: length(entry_bytes.len() / size_of::<abi::Entry>()),
         rows: length(rows.len()),
         turns: length(turns.len()),
         first_row_chunk: 1 + length(entry_bytes.len().div_ceil(CHUNK_BYTES)),

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use aya::programs::{TestRun as _, TestRunOptions};
 use guideway_forwarding::{Event, Reason};
+use guideway_plan::Plan;
 use guideway_plan::diagnosis::Cause;
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::{AcceptLimit, BackendSettings, ClientSettings, GuardSettings, Rate, SourceFilter};
 use guideway_plan::resource::ForwardingMode;
 
-use crate::bed::frames::{IN, syn, tcp};
-use crate::bed::{DROP, Node, REDIRECT, client, mode, plan, pool, socket, until, vip};
+use crate::bed::frames::{IN, ends, syn, tcp, udp};
+use crate::bed::{DROP, Node, REDIRECT, SEED, client, listener, mode, plan, pool, socket, until, vip};
 use crate::floods::{exchange_datagrams, send_one_way};
 use crate::packets::connect;
 
@@ -191,4 +193,27 @@ fn exhausted_ports_are_named() {
     });
     wait_for_finding(&node, Cause::NatPortsExhausted);
     assert_eq!(send(0), REDIRECT);
+}
+
+#[test]
+fn a_denied_flood_leaves_other_listeners_their_resets() {
+    let listeners = [(Protocol::Tcp, "tcp"), (Protocol::Udp, "udp")].map(|(protocol, name)| {
+        let mut settings = ClientSettings::default();
+        settings.guard.sources = Some(Arc::new(SourceFilter::new(false, std::iter::empty())));
+        let pool = pool(true, &[1], mode(ForwardingMode::Nat));
+        listener(("default", name), socket(true, protocol), pool, settings)
+    });
+    let node = Node::start(1, 4096);
+    node.apply(&Plan::new(1, SEED, listeners.into()));
+    let (program, datagram) = (node.program(), udp((client(true, 0), vip(true), IN), b"x"));
+    for number in 1..=10 {
+        let flood = TestRunOptions {
+            data_in: Some(&datagram),
+            repeat: 20_000,
+            ..TestRunOptions::default()
+        };
+        program.test_run(flood).expect("the program runs");
+        assert_eq!(node.run(&syn(client(true, number), vip(true))).action, DROP);
+        node.sent(|frame| ends(frame) == Some((vip(true), client(true, number))));
+    }
 }

@@ -189,3 +189,36 @@ fn pin_comes_before_an_entry() {
     node.apply(&plan(socket, pool.clone(), ClientSettings::default()));
     assert_eq!(connect(&node, from(2), vip(true)).1, other);
 }
+
+#[test]
+fn routes_with_equal_tables_change_independently() {
+    let (shared, other) = (nat(true, &[1, 1]), nat(true, &[0, 0, 1]));
+    let node = Node::start(1, 4096);
+    // More than the kernel is given at once.
+    let ports = 2000..2040;
+    let apply = |changed: std::ops::Range<u16>| {
+        let listeners = ports.clone().map(|port| {
+            let mut pool = if changed.contains(&port) {
+                nat(true, &[0, 0, 1])
+            } else {
+                shared.clone()
+            };
+            (pool.number.0, pool.id.rule) = (port.into(), port);
+            let socket = guideway_plan::node::SocketKey {
+                port,
+                ..socket(true, Protocol::Tcp)
+            };
+            crate::bed::listener(("default", &port.to_string()), socket, pool, ClientSettings::default())
+        });
+        node.apply(&guideway_plan::Plan::new(1, SEED, listeners.collect()));
+    };
+    for (round, changed) in (0..).zip([0..0, 2000..2001, 2001..2040, 0..0]) {
+        apply(changed.clone());
+        for port in ports.clone() {
+            let to = SocketAddr::new(vip(true).ip(), port);
+            let endpoint = endpoint_of(&node, &syn(client(true, round), to));
+            let pool = if changed.contains(&port) { &other } else { &shared };
+            assert!(pool.entry(endpoint).is_some(), "round {round}, port {port}: {endpoint}");
+        }
+    }
+}

@@ -17,15 +17,20 @@ use guideway_plan::resource::ForwardingMode;
 
 use super::listeners::endpoints;
 use super::services::Service;
+use super::source_choice::SourceChoice;
 use super::{Inputs, Program, now, random};
 use crate::abi::{self, FIRST_PORT, TCP_SYN};
 use crate::lifetime::SECOND;
 use crate::packets;
 
 /// Endpoints probed from source addresses in one round; the others wait for the next.
-const AT_ONCE: usize = 256;
+const AT_ONCE: usize = 512;
 pub(super) const UNANSWERED_INTERVAL: i64 = SECOND;
 const ANSWERED_INTERVAL: i64 = 10 * SECOND;
+/// A host has about this many of its ports probed in that interval, but each port at least every [`LONGEST_INTERVAL`]. When one is
+/// missed, all are probed.
+const PORTS_PER_INTERVAL: usize = 10;
+const LONGEST_INTERVAL: i64 = 120 * SECOND;
 /// The time between the probes of an endpoint that has no result yet; less than a tick.
 const FIRST_INTERVAL: i64 = SECOND / 8;
 /// An endpoint that has answered no address for this long after its first probe is not waited for.
@@ -56,6 +61,8 @@ pub(crate) struct EndpointProbes {
     next_round: i64,
     /// Where the last round reached [`AT_ONCE`]. The next begins there, so that silent endpoints keep no other waiting.
     resume_at: Option<ProbeKey>,
+    /// Whether the plan or the addresses have changed since the last round.
+    is_outdated: bool,
     /// Whether a probe has no result yet.
     has_pending: bool,
     /// Whether a probe has got another result since [`EndpointProbes::take_news`].
@@ -70,6 +77,8 @@ struct SourceProbe {
     /// Its port is below those that NAT allocates. It is kept while it gets answers, since with ECMP it decides where they arrive.
     from: SocketAddr,
     due: i64,
+    /// The longest pause after an answer.
+    longest_pause: i64,
     /// When it was last sent.
     sent: i64,
     /// When the endpoint counts as silent; `None` once it has answered any address.
@@ -149,67 +158,76 @@ impl EndpointProbes {
 
     /// Has the next [`EndpointProbes::probe_from_sources`] look for new endpoints and source addresses.
     pub(super) fn expect_changes(&mut self) {
-        self.has_pending = true;
+        self.is_outdated = true;
     }
 
     pub(super) fn probe_from_sources(&mut self, program: &mut Program, inputs: &Inputs) {
         let now = now();
         if now >= self.next_round {
             self.next_round = now + UNANSWERED_INTERVAL;
-        } else if !self.has_pending {
+        } else if !self.has_pending && !self.is_outdated {
             return;
         }
-        let (choice, nodes) = (Arc::clone(&program.sources), answering_nodes(inputs));
-        let limit = if nodes > 1 { MISSES_PER_NODE * nodes } else { MISSES };
-        let (mut before, mut sent) = (std::mem::take(&mut self.nat), 0);
-        let mut wanted = wanted_probes(inputs);
-        let waiting = self
+        let choice = Arc::clone(&program.sources);
+        if std::mem::take(&mut self.is_outdated) {
+            self.follow_plan(&choice, inputs, now);
+        }
+        let due = (self.nat.iter()).filter(|(_, probe)| probe.due <= now || probe.evidence == Evidence::Pending);
+        let mut due = Vec::from_iter(due.map(|(key, _)| *key));
+        let served = self
             .resume_at
             .take()
-            .map(|key| wanted.split_off(&key))
-            .unwrap_or_default();
-        for (key @ (endpoint, listener), is_required) in waiting.into_iter().chain(wanted) {
+            .map_or(0, |next| due.partition_point(|key| *key < next));
+        due.rotate_left(served);
+        let (mut sent, mut missed_hosts) = (0, BTreeSet::new());
+        for key @ (endpoint, listener) in due {
             if sent == AT_ONCE {
-                self.resume_at.get_or_insert(key);
+                self.resume_at = Some(key);
+                break;
             }
-            let held = listener
-                .filter(|address| inputs.cluster.held.contains(address) && !inputs.cluster.unrouted.contains(address));
-            let sources = if listener.is_some() {
-                held.as_slice()
-            } else {
-                choice.of(endpoint.ip())
+            let sources = sources_of(&choice, inputs, endpoint, listener.as_ref());
+            let Some(probe) = self.nat.get_mut(&key).filter(|_| !sources.is_empty()) else {
+                continue;
             };
-            let Some(first) = sources.first() else { continue };
-            let known = before.remove(&key).filter(|probe| sources.contains(&probe.from.ip()));
-            let mut probe = known.unwrap_or_else(|| SourceProbe::new(*first, now));
-            let evidence = probe.evidence;
-            probe.is_required = is_required;
-            let is_local = program
-                .routes
-                .endpoint_path(endpoint.ip())
-                .is_some_and(|path| path.is_local());
-            let is_repeated = evidence == Evidence::Pending && now >= probe.sent + FIRST_INTERVAL;
-            if let Some(host) = inputs.host_with_source(endpoint, *first).filter(|_| !is_local) {
-                probe.follow(endpoint, host.local_endpoints.get(&endpoint).copied());
-            } else if (probe.due <= now || is_repeated) && sent < AT_ONCE {
-                sent += 1;
-                if is_local {
-                    probe.reached();
-                }
-                let limit = if is_local { MISSES } else { limit };
-                let was_missed = probe.due <= now && probe.advance(endpoint, sources, limit, now);
-                if evidence == Evidence::Pending && probe.silent_at.is_some_and(|at| now >= at) {
-                    probe.evidence = Evidence::Silent;
-                }
-                if was_missed || evidence == Evidence::Pending {
-                    program.send_syn(inputs, None, endpoint);
-                }
-                probe.send(program, inputs, endpoint, nodes);
-            }
+            let (evidence, unanswered) = (probe.evidence, probe.unanswered);
+            sent += usize::from(probe.step(program, inputs, (endpoint, sources), now));
             self.has_news |= probe.evidence != evidence;
-            self.nat.insert(key, probe);
+            if evidence == Evidence::Answered && (unanswered, probe.unanswered) == (0, 1) {
+                missed_hosts.insert(endpoint.ip());
+            }
         }
-        self.has_pending = self.nat.values().any(|probe| probe.evidence == Evidence::Pending);
+        self.has_pending = self.resume_at.is_some();
+        for ((endpoint, _), probe) in &mut self.nat {
+            self.has_pending |= probe.evidence == Evidence::Pending;
+            if probe.longest_pause > ANSWERED_INTERVAL && missed_hosts.contains(&endpoint.ip()) {
+                probe.due = probe.due.min(self.next_round);
+            }
+        }
+    }
+
+    /// Adds and removes probes. One that has lost its source address starts over.
+    fn follow_plan(&mut self, choice: &SourceChoice, inputs: &Inputs, now: i64) {
+        let wanted = wanted_probes(inputs);
+        let mut before = std::mem::take(&mut self.nat).into_iter().peekable();
+        let mut probes = Vec::with_capacity(wanted.len());
+        for of_host in wanted.chunk_by(|((one, _), _), ((other, _), _)| one.ip() == other.ip()) {
+            let rounds = i64::try_from(of_host.len().div_ceil(PORTS_PER_INTERVAL)).unwrap_or(1);
+            for &(key @ (endpoint, listener), is_required) in of_host {
+                let sources = sources_of(choice, inputs, endpoint, listener.as_ref());
+                let Some(first) = sources.first() else { continue };
+                while before.next_if(|(other, _)| *other < key).is_some() {}
+                let known = before.next_if(|(other, probe)| *other == key && sources.contains(&probe.from.ip()));
+                let mut probe = known.map_or_else(|| SourceProbe::new(*first, now), |(_, probe)| probe);
+                probe.is_required = is_required;
+                probe.longest_pause = ((2 * rounds - 1) * ANSWERED_INTERVAL).min(LONGEST_INTERVAL);
+                // Its node may have a new result.
+                if inputs.host_with_source(endpoint, *first).is_some() {
+                    probe.due = now;
+                }
+                probes.push((key, probe));
+            }
+        }
+        self.nat = probes.into_iter().collect();
     }
 
     pub(super) fn endpoint_answered(&mut self, program: &mut Program, inputs: &Inputs, answer: &abi::Event) {
@@ -274,6 +292,7 @@ impl SourceProbe {
             turn: 0,
             from: SocketAddr::new(source, reserved_port()),
             due: now,
+            longest_pause: ANSWERED_INTERVAL,
             sent: now,
             silent_at: None,
             is_pending: false,
@@ -286,6 +305,43 @@ impl SourceProbe {
             evidence: Evidence::Pending,
             is_required: false,
         }
+    }
+
+    /// Returns whether it has sent a probe. `sources` is not empty.
+    fn step(
+        &mut self,
+        program: &mut Program,
+        inputs: &Inputs,
+        (endpoint, sources): (SocketAddr, &[IpAddr]),
+        now: i64,
+    ) -> bool {
+        let is_local = (program.routes.endpoint_path(endpoint.ip())).is_some_and(|path| path.is_local());
+        if let Some(host) = inputs.host_with_source(endpoint, sources[0]).filter(|_| !is_local) {
+            self.follow(endpoint, host.local_endpoints.get(&endpoint).copied());
+            return false;
+        }
+        let has_no_result = self.evidence == Evidence::Pending;
+        if self.due > now && now < self.sent + FIRST_INTERVAL {
+            return false;
+        }
+        if is_local {
+            self.reached();
+        }
+        let nodes = answering_nodes(inputs);
+        let limit = if nodes > 1 && !is_local {
+            MISSES_PER_NODE * nodes
+        } else {
+            MISSES
+        };
+        let was_missed = self.due <= now && self.advance(endpoint, sources, limit, now);
+        if has_no_result && self.silent_at.is_some_and(|at| now >= at) {
+            self.evidence = Evidence::Silent;
+        }
+        if was_missed || has_no_result {
+            program.send_syn(inputs, None, endpoint);
+        }
+        self.send(program, inputs, endpoint, nodes);
+        true
     }
 
     /// Evaluates the last probe and prepares the next. Returns whether the last was unanswered.
@@ -351,7 +407,9 @@ impl SourceProbe {
             return true;
         }
         self.evidence = Evidence::Answered;
-        (self.is_pending, self.is_blocked, self.due) = (false, false, now + ANSWERED_INTERVAL);
+        // At random, so that the ports of a host are spread over the time.
+        let extra = i64::from(random::<u16>()) * (self.longest_pause - ANSWERED_INTERVAL) / i64::from(u16::MAX);
+        (self.is_pending, self.is_blocked, self.due) = (false, false, now + ANSWERED_INTERVAL + extra);
         false
     }
 }
@@ -366,15 +424,36 @@ pub(super) fn reserved_port() -> u16 {
     first / 2 + random::<u16>() % (first / 2)
 }
 
-/// The probes of the listeners that have NAT or may get it, each with whether one of its listeners has no fallback.
-fn wanted_probes(inputs: &Inputs) -> BTreeMap<ProbeKey, bool> {
-    let mut wanted = BTreeMap::new();
+/// The addresses from which this node can probe an endpoint.
+fn sources_of<'a>(
+    choice: &'a SourceChoice,
+    inputs: &Inputs,
+    endpoint: SocketAddr,
+    listener: Option<&'a IpAddr>,
+) -> &'a [IpAddr] {
+    match listener {
+        None => choice.of(endpoint.ip()),
+        Some(address) if inputs.cluster.held.contains(address) && !inputs.cluster.unrouted.contains(address) => {
+            std::slice::from_ref(address)
+        }
+        Some(_) => &[],
+    }
+}
+
+/// The probes of the listeners that have NAT or may get it, in order, each with whether one of its listeners has no fallback.
+fn wanted_probes(inputs: &Inputs) -> Vec<(ProbeKey, bool)> {
+    let mut wanted = Vec::new();
     for (service, pool) in inputs
         .forwardable()
         .filter(|(service, _)| service.mode != ForwardingMode::DirectReturn && !service.preserves_client_address)
     {
-        keys(inputs, service, pool).for_each(|key| *wanted.entry(key).or_default() |= !service.is_auto);
+        // A standby has none, and need not sort them.
+        if !inputs.is_listener_source(service.address) || inputs.cluster.held.contains(&service.address) {
+            wanted.extend(keys(inputs, service, pool).map(|key| (key, !service.is_auto)));
+        }
     }
+    wanted.sort_unstable_by_key(|(key, is_required)| (*key, !is_required));
+    wanted.dedup_by_key(|(key, _)| *key);
     wanted
 }
 

@@ -10,12 +10,15 @@ use super::flow_table::listing;
 use super::{Engine, Inputs, Program, Running, now};
 use crate::abi::{self, Counter, FROM_CLIENT, FROM_ENDPOINT, Flow, Hop, TCP_SYN, address_flag, event, flag, mode};
 use crate::host::Path;
+use crate::lifetime::SECOND;
 use crate::session::{Event, Reason, Report};
 use crate::{cookies, offsets, packets};
 
 /// Events handled in one call. The thread calls at most a hundred times a second, which bounds the resets and ICMP errors that a flood
-/// can cause; beyond that the buffer fills and events are lost.
+/// can cause; beyond that the flooded listener's events are lost (`has_event_room` in `bpf/maps.h`).
 const EVENTS: usize = 256;
+/// Deciding costs time for every route. Where it takes longer than this, results are collected for ten times as long, up to a second.
+const SLOW_DECISIONS: i64 = SECOND / 100;
 
 impl Engine {
     pub(crate) fn handle_events(&mut self) {
@@ -49,13 +52,22 @@ impl Engine {
 
     /// Applies the decisions that follow from new results, and lets the connections go on that have waited for them.
     pub(super) fn follow_probes(&mut self) {
+        let began = now();
+        let is_due = began >= self.next_decisions;
         let has_news = (self.running.as_mut()).is_some_and(|running| {
             running.firewall.receive(&mut running.program);
-            running.endpoint_probes.take_news() | running.firewall.take_news()
+            is_due && running.endpoint_probes.take_news() | running.firewall.take_news()
         });
-        if has_news || self.inputs.auto.undecided.values().any(|wait| wait.is_over(now())) {
+        if has_news || (is_due && self.inputs.auto.undecided.values().any(|wait| wait.is_over(began))) {
             self.update_auto();
             self.reconcile(false);
+            let took = now() - began;
+            self.next_decisions = now()
+                + if took < SLOW_DECISIONS {
+                    0
+                } else {
+                    (10 * took).min(SECOND)
+                };
         }
         if let Some(running) = self.running.as_mut().filter(|_| !self.is_stale) {
             running.waiting_syns.release(&mut running.program, &self.inputs);

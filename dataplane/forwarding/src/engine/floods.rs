@@ -32,6 +32,9 @@ const DECAY: i64 = 10;
 const COOKIE_MEMORY: i64 = 128 * SECOND;
 /// However low a listener's limits are, it may have this many half-open flows.
 const FEWEST_HALF_OPEN: i64 = 64;
+/// Reading a listener's counts is a system call. Those without flows take turns, in groups of this size and in at most so many groups.
+const IDLE_GROUP: usize = 64;
+const MAX_IDLE_GROUPS: usize = 10;
 /// The SYN of a flow that began with a cookie is repeated this often.
 const RETRANSMISSION: i64 = SECOND;
 
@@ -45,6 +48,7 @@ pub(super) struct Floods {
     /// Like [`Share::usage`] and [`Share::next_usage`], for what is borrowed.
     spare: Usage,
     next_spare: Usage,
+    sweeps: usize,
     /// What the cookie keys in the kernel were derived from.
     keys: Option<([u8; 16], u64)>,
     /// Whether a listener's pressure has changed, so that its flows must be judged again.
@@ -68,6 +72,8 @@ struct Share {
     is_crowded: bool,
     /// Whether this sweep has freed a half-open flow that timed out while the listener was crowded.
     has_expired_early: bool,
+    /// Whether the program has reported a shortage since the last sweep.
+    is_sampled: bool,
     flooded_until: i64,
     samples: Samples,
 }
@@ -118,6 +124,7 @@ impl Floods {
     pub(super) fn sample(&mut self, listener: u32, source: IpAddr) {
         if let Some(share) = self.listeners.get_mut(&listener) {
             share.samples.add(source);
+            share.is_sampled = true;
         }
     }
 
@@ -164,8 +171,12 @@ impl Floods {
 
     /// Reads the program's counts. The sweep that follows finds every flow that they include.
     pub(super) fn begin_counting(&mut self, program: &Program) {
-        for (id, share) in &mut self.listeners {
-            share.next_usage = program.kernel.usages.read(id).unwrap_or(share.usage);
+        let groups = self.listeners.len().div_ceil(IDLE_GROUP).clamp(1, MAX_IDLE_GROUPS);
+        self.sweeps = self.sweeps.wrapping_add(1);
+        for (index, (id, share)) in self.listeners.iter_mut().enumerate() {
+            if !share.is_idle() || index % groups == self.sweeps % groups {
+                share.next_usage = program.kernel.usages.read(id).unwrap_or(share.usage);
+            }
         }
         self.next_spare = program.kernel.usages.read(&SPARE).unwrap_or(self.spare);
     }
@@ -241,6 +252,7 @@ impl Share {
             count_exceeded(&name.namespace, &before, &self.usage);
         }
         let attempts = self.usage.attempts - before.attempts;
+        self.is_sampled = attempts > 0;
         let threshold = (self.most_half_open.min(capacity) / 4).max(1);
         // Early expiry can keep a steady flood just within the budget, so that every packet finds room and is replicated. A peer
         // frees the replicas too, but creates no flows.
@@ -257,6 +269,10 @@ impl Share {
             self.flooded_until = now + self.memory;
         }
         self.short_lived = self.short_lived * (DECAY - 1) / DECAY;
+    }
+
+    fn is_idle(&self) -> bool {
+        self.used == [0; 2] && !self.is_sampled && !self.pressure.is_on()
     }
 
     fn in_use(&self, budget: usize) -> i64 {
@@ -288,7 +304,9 @@ fn most_half_open(program: &Program, inputs: &Inputs, service: &Service, pool: &
     let ports = is_nat.then(|| {
         let ready = endpoints(service, pool).filter(|(entry, _)| pool.is_ready(*entry));
         let part = if service.affinity_seconds() > 0 { 4 } else { 2 };
-        let capacity = |endpoint| i64::from(inputs.port_capacity(&program.sources, service.address, endpoint));
+        let of_listener = inputs.nat_ports(service.address).map(|ports| ports.count);
+        let of_pool = |endpoint| inputs.port_capacity(&program.sources, service.address, endpoint);
+        let capacity = |endpoint| i64::from(of_listener.unwrap_or_else(|| of_pool(endpoint)));
         let all = ready
             .map(|(_, endpoint)| capacity(endpoint.ip()))
             .reduce(|sum, one| sum + one);

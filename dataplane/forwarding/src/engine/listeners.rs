@@ -1,33 +1,28 @@
-//! Writes the forwarded listeners, with their tables, ACLs and pins. Only what has changed costs a system call.
+//! Writes the forwarded listeners, with their pins. Only what has changed costs a system call.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use aya::maps::MapError;
 use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::pin::{PinKey, Pins, PoolNumber};
-use guideway_plan::plan::{self, AffinityKind, Algorithm, Entry, ListenerName, Pool, Refusal, SourceFilter};
+use guideway_plan::plan::{self, AffinityKind, Algorithm, Entry, ListenerName, Pool, Refusal};
 use guideway_plan::resource::{ForwardingMode, PortRange};
 
 use super::floods::reserved_ports;
 use super::namespace_shares::reserve_intervals;
 use super::services::{Service, scope};
+use super::table_store::{Avoided, TableStore};
 use super::{Floods, Inputs, Program, Routes, affinity};
 use crate::abi::{self, EJECTED_KEY, Key, PROXIED_KEY, Tuple, listener_flag, mode};
 use crate::cluster_limits::{ClusterShare, counts_replicas, listener_kinds};
 use crate::lifetime::nanoseconds;
-use crate::tables::{self, LocalView};
+use crate::tables::LocalView;
 
 /// The listeners' user-space state, beside the copies of their BPF maps.
 #[derive(Default)]
 pub(super) struct Listeners {
-    /// Each with its index in the array of tables. By pool and whether the family is IPv4.
-    pools: BTreeMap<(PoolNumber, bool), (u32, Arc<Pool>, LocalView)>,
-    /// By listener.
-    acls: BTreeMap<SocketKey, (u32, Arc<SourceFilter>)>,
-    free_tables: Vec<u32>,
-    last_table: u32,
     last_listener_id: u32,
     /// The pools whose pins are written, with their scopes, and those pins.
     pinned: BTreeMap<PoolNumber, u32>,
@@ -67,14 +62,11 @@ impl Listeners {
     pub(super) fn program_listeners(
         &mut self,
         program: &mut Program,
-        floods: &mut Floods,
+        (tables, floods): (&TableStore, &mut Floods),
         inputs: &Inputs,
     ) -> Result<(), MapError> {
-        let reaches: Vec<LocalView> = (inputs.forwarded())
-            .map(|(service, pool)| reach(&mut program.routes, inputs, service, pool))
-            .collect();
         program.program_hops()?;
-        let (mut wanted, mut used, mut ids) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new());
+        let (mut wanted, mut ids) = (BTreeMap::new(), BTreeMap::new());
         let reserved_ports = reserved_ports(inputs);
         let reserve_intervals = reserve_intervals(inputs.forwarded().filter_map(|(service, _)| {
             let guard = &service.settings.guard;
@@ -84,16 +76,15 @@ impl Listeners {
                 .or(guard.rate_per_client)
                 .map(|_| (namespace, service.names.socket))
         }));
-        for ((service, pool), reach) in inputs.forwarded().zip(reaches) {
+        for (service, pool) in inputs.forwarded() {
             let listener = abi::Listener {
                 id: self.listener_id(program, &service.names.listener),
-                table: self.program_table(program, service, pool, reach)?,
-                acl: self.program_acl(program, inputs, service)?,
+                table: tables.table(service, pool),
+                acl: tables.acl(inputs, service),
                 reserved_ports: reserved_ports.get(&service.names.socket).copied().unwrap_or_default(),
                 reserve_interval_ns: reserve_intervals.get(&service.names.socket).copied().unwrap_or(0),
                 ..encode_listener(inputs, service, pool)
             };
-            used.extend([listener.table, listener.acl]);
             ids.insert(Arc::clone(&service.names.listener), listener.id);
             if inputs.unbound.contains(&service.names.socket) {
                 continue;
@@ -129,8 +120,7 @@ impl Listeners {
         program.program_bans(inputs)?;
         shared?;
         self.program_pins(program, inputs)?;
-        program.kernel.listeners.replace(wanted)?;
-        self.free_tables(program, &used)
+        program.kernel.listeners.replace(wanted)
     }
 
     fn listener_id(&mut self, program: &mut Program, name: &Arc<ListenerName>) -> u32 {
@@ -138,54 +128,6 @@ impl Listeners {
             self.last_listener_id = self.last_listener_id.wrapping_add(1);
             self.last_listener_id
         })
-    }
-
-    fn program_table(
-        &mut self,
-        program: &mut Program,
-        service: &Service,
-        pool: &Arc<Pool>,
-        reach: LocalView,
-    ) -> Result<u32, MapError> {
-        let key = (pool.number, service.address.is_ipv4());
-        let index = match self.pools.get(&key) {
-            Some((index, known, known_reach)) if known == pool && *known_reach == reach => return Ok(*index),
-            Some((index, ..)) => *index,
-            None => self.allocate_table(),
-        };
-        program.kernel.set_table(index, &tables::of_pool(pool, &reach))?;
-        self.pools.insert(key, (index, Arc::clone(pool), reach));
-        Ok(index)
-    }
-
-    fn program_acl(&mut self, program: &mut Program, inputs: &Inputs, service: &Service) -> Result<u32, MapError> {
-        // Passing the packets on instead would take them to the host's own service on that port.
-        let nobody = (inputs.is_firewalled(service)).then(|| Arc::new(SourceFilter::new(false, std::iter::empty())));
-        let Some(filter) = service.settings.guard.sources.as_ref().or(nobody.as_ref()) else {
-            return Ok(0);
-        };
-        let index = match self.acls.get(&service.names.socket) {
-            Some((index, known)) if known == filter => return Ok(*index),
-            Some((index, _)) => *index,
-            None => self.allocate_table(),
-        };
-        program
-            .kernel
-            .set_table(index, &tables::of_acl(filter, service.address.is_ipv4()))?;
-        self.acls.insert(service.names.socket, (index, Arc::clone(filter)));
-        Ok(index)
-    }
-
-    fn free_tables(&mut self, program: &mut Program, used: &BTreeSet<u32>) -> Result<(), MapError> {
-        let indexes =
-            (self.pools.values().map(|(index, ..)| *index)).chain(self.acls.values().map(|(index, _)| *index));
-        let unused: Vec<u32> = indexes.filter(|index| !used.contains(index)).collect();
-        self.pools.retain(|_, (index, ..)| used.contains(index));
-        self.acls.retain(|_, (index, _)| used.contains(index));
-        self.free_tables.extend(&unused);
-        unused
-            .into_iter()
-            .try_for_each(|index| program.kernel.set_table(index, &tables::empty()))
     }
 
     fn program_pins(&mut self, program: &mut Program, inputs: &Inputs) -> Result<(), MapError> {
@@ -245,20 +187,19 @@ impl Listeners {
             tracing::debug!(%error, "failed to write a pin");
         }
     }
-
-    fn allocate_table(&mut self) -> u32 {
-        self.free_tables.pop().unwrap_or_else(|| {
-            self.last_table += 1;
-            self.last_table
-        })
-    }
 }
 
-fn reach(routes: &mut Routes, inputs: &Inputs, service: &Service, pool: &Pool) -> LocalView {
+pub(super) fn reach(
+    routes: &mut Routes,
+    inputs: &Inputs,
+    avoided: &Avoided,
+    service: &Service,
+    pool: &Pool,
+) -> LocalView {
     let (usable, unreachable): (Vec<_>, Vec<_>) =
         endpoints(service, pool).partition(|(_, endpoint)| path_problem(routes, service, *endpoint).is_none());
     let unreachable = unreachable.into_iter().filter(|_| service.affinity_seconds() > 0);
-    let is_avoided = |endpoint| !inputs.avoided.is_empty() && inputs.avoided.contains(&(pool.id.clone(), endpoint));
+    let is_avoided = |endpoint| !avoided.is_empty() && avoided.contains(&(pool.id.clone(), endpoint));
     let avoided = endpoints(service, pool).filter(|(_, endpoint)| is_avoided(*endpoint));
     LocalView {
         kind: pool.key_kind(service.names.socket.protocol),

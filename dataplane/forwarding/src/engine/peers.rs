@@ -69,6 +69,17 @@ impl Peer {
         has_more
     }
 
+    /// Notes whether any record has arrived since the last response, which this one says were sent.
+    fn count_lost_records(&mut self, program: &Program, node: NodeId) {
+        let window = program.kernel.windows.get(&number(node), 0);
+        let has_arrived = window.is_ok_and(|window| window.iter().any(|sequence| *sequence > self.floor));
+        self.lost_batches = if has_arrived {
+            0
+        } else {
+            self.lost_batches.saturating_add(1)
+        };
+    }
+
     /// Classifies a response, before it moves the cursor.
     fn progress(&self, header: &Header) -> Pulled {
         if !header.has_more {
@@ -361,16 +372,12 @@ impl Engine {
             running.flows.request_full_sweep();
         }
         if !is_new_session && peer.cursor.is_some() && header.floor > peer.floor {
-            let window = running.program.kernel.windows.get(&number(node), 0);
-            let has_arrived = window.is_ok_and(|window| window.iter().any(|sequence| *sequence > peer.floor));
-            peer.lost_batches = if has_arrived {
-                0
-            } else {
-                peer.lost_batches.saturating_add(1)
-            };
+            peer.count_lost_records(&running.program, node);
         }
         let has_more = peer.follow_proxy(proxied, &mut header.status) || header.has_more;
-        self.is_stale |= peer.status != header.status;
+        let has_auto_news =
+            (&peer.status.auto_nat, &peer.status.auto_failed) != (&header.status.auto_nat, &header.status.auto_failed);
+        self.is_stale |= !peer.status.is_same_for_maps(&header.status);
         self.inputs.announcers.confirm(node, &header.status);
         (peer.status, peer.cursor, peer.floor, peer.answered) = (header.status, header.next, header.floor, Some(now()));
         let written = running.program.program_sender(node, peer, is_new_session);
@@ -381,6 +388,9 @@ impl Engine {
         self.metrics.repairs.increment(repairs);
         running.flows.handovers.expect(Vec::new());
         self.is_stale |= self.inputs.update_connections(now());
+        if has_auto_news && !self.is_stale {
+            self.update_auto();
+        }
         self.reconcile(false);
         has_more
     }

@@ -18,6 +18,7 @@ use super::listener_probes::ListenerProbes;
 use super::listeners::{Listeners, has_cluster_scope};
 use super::probes::Probes;
 use super::syn_samples::SynSamples;
+use super::table_store::TableStore;
 use super::traces::Traces;
 use super::transparent::ReturnPaths;
 use super::{Inputs, PeerProbes, Program, Routes, now, number};
@@ -38,6 +39,7 @@ pub(crate) struct Running {
     pub(crate) flows: FlowTable,
     pub(super) import: Import,
     listeners: Listeners,
+    pub(super) tables: TableStore,
     addresses: Addresses,
     pub(super) attachments: Attachments,
     pub(super) bypass: BypassProbes,
@@ -65,6 +67,7 @@ impl Running {
             flows: FlowTable::new(slots),
             import: Import::default(),
             listeners: Listeners::default(),
+            tables: TableStore::default(),
             addresses: Addresses::default(),
             attachments: Attachments::default(),
             bypass: BypassProbes::default(),
@@ -138,8 +141,10 @@ impl Running {
             .program_return_paths(&mut self.program, &self.peer_probes, inputs)?;
         self.renew(inputs)?;
         if self.program.has_table() {
+            self.tables.update(&mut self.program, inputs)?;
             self.listeners
-                .program_listeners(&mut self.program, &mut self.flows.floods, inputs)?;
+                .program_listeners(&mut self.program, (&self.tables, &mut self.flows.floods), inputs)?;
+            self.tables.retire_unused(inputs);
             self.program_leases(inputs)?;
         }
         if self

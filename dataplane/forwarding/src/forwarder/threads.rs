@@ -1,13 +1,13 @@
 //! The two threads of a forwarder, which end when it is dropped.
 //!
 //! One renews the program's lease, answers its events and sweeps the flow table. The other rereads interfaces and routes, which can block
-//! on the kernel's rtnl lock, and repairs the host. They and all callers share one lock, which is held for a slice of the table at most.
+//! on the kernel's rtnl lock, repairs the host, and clears unused tables. They and all callers share one lock, which is held for a slice of the table at most.
 //! Packets never wait for it.
 
 use std::net::IpAddr;
 use std::os::fd::AsFd;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::{Forwarder, Shared};
-use crate::engine::{Engine, Sweep, now};
+use crate::engine::{Batch, Engine, Sweep, now};
 use crate::lifetime::SECOND;
 use crate::session::Observer;
 
@@ -150,6 +150,18 @@ impl Shared {
         }
     }
 
+    /// Writes a batch of tables without the lock, and returns with it.
+    pub(super) fn with_tables(&self, select: impl FnOnce(&mut Engine) -> Option<Batch>) -> MutexGuard<'_, Engine> {
+        let batch = select(&mut self.engine());
+        let Some(mut batch) = batch else { return self.engine() };
+        if let Err(error) = batch.write() {
+            tracing::debug!(%error, "failed to write tables");
+        }
+        let mut engine = self.engine();
+        engine.finish_tables(batch);
+        engine
+    }
+
     /// Does some work under the lock, then hands its reports to the observer.
     fn with_reports<T>(&self, observer: &dyn Observer, work: impl FnOnce(&mut Engine) -> T) -> T {
         let mut engine = self.engine();
@@ -201,6 +213,7 @@ impl Shared {
             self.engine().repair_host(found.ok());
             // With thousands of endpoints or a stream of changes, this takes at most a twentieth of a core.
             let next = Instant::now() + (20 * (thread_cpu_time() - started)).min(15 * SURVEY_INTERVAL);
+            drop(self.with_tables(Engine::retired_tables));
             let mut sources = vec![PollFd::new(&self.stop_event, PollFlags::IN)];
             sources.extend(monitor.iter().map(|monitor| PollFd::new(monitor, PollFlags::IN)));
             let _interrupted = poll(&mut sources, Timespec::try_from(SURVEY_INTERVAL).ok().as_ref()).is_err();

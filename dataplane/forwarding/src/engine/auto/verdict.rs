@@ -14,7 +14,7 @@ const STREAK: u8 = 3;
 /// Often enough to exceed the six connections in 30 s of `ufw limit`, so that such a port stays with the proxy.
 const INTERVAL: i64 = 4 * SECOND;
 /// A node may hold an address before its interface has it.
-const PATIENCE: i64 = 2 * SECOND;
+const SEND_TIMEOUT: i64 = 2 * SECOND;
 const RETRY: i64 = SECOND / 100;
 
 /// From the most to the least permissive.
@@ -62,7 +62,7 @@ impl Judge {
             (Outcome::Arrived, _) => (Verdict::Open, 0, INTERVAL),
             (Outcome::Lost, verdict) if *verdict != Verdict::Closed && streak < STREAK => (verdict.clone(), streak, 0),
             (Outcome::Lost, _) => (Verdict::Closed, 0, INTERVAL),
-            (Outcome::NotSent(_), Verdict::Unknown | Verdict::Inherited) if now < since + PATIENCE => {
+            (Outcome::NotSent(_), Verdict::Unknown | Verdict::Inherited) if now < since + SEND_TIMEOUT => {
                 self.failing_since = Some(since);
                 (self.verdict.clone(), 0, RETRY)
             }

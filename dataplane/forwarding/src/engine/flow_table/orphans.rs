@@ -20,7 +20,8 @@ const INTERVAL: i64 = SECOND;
 const PROBES: u8 = 2;
 /// The pauses double, so the last repeat comes after half a minute.
 const REPEATS: u8 = 5;
-/// With DirectReturn the endpoint's reset passes no node, and the client may ignore it (RFC 1337). A last probe follows its TIME-WAIT.
+/// With DirectReturn the endpoint's reset passes no node, and the client may ignore it (RFC 1337). With NAT it may reach a node that no
+/// longer has the flow. A last probe follows the client's TIME-WAIT.
 const AFTER_TIME_WAIT: i64 = 65 * SECOND;
 /// The time for replies to move from a lost node to another, which must see the endpoint's reset.
 const FAILOVER: i64 = 5 * SECOND;
@@ -53,7 +54,49 @@ struct Orphan {
     is_unreported: bool,
 }
 
+/// The next action for a flow whose timer has expired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    Probe,
+    /// Sends the last probe again.
+    Repeat,
+    /// Starts over once the flow's packets have stopped.
+    Wait,
+    Forget,
+}
+
 impl Orphan {
+    fn new(flow: &Flow, now: i64, is_carrier_alive: bool) -> Orphan {
+        Orphan {
+            id: flow.mapping.id,
+            packets: flow.packets,
+            seen: flow.seen,
+            probes: 0,
+            probed: now,
+            due: now + INTERVAL,
+            is_carrier_alive,
+            repeats: 0,
+            is_unreported: flow.has(flag::HALF_OPEN) || lacks_replies(flow),
+        }
+    }
+
+    fn next_step(&self, flow: &Flow) -> Step {
+        if self.probes > 0 && self.is_unanswered(flow) && self.repeats < REPEATS {
+            Step::Repeat
+        } else if self.is_silent(flow) {
+            if self.probes < probes(flow) {
+                Step::Probe
+            } else {
+                Step::Forget
+            }
+        } else if self.id == flow.mapping.id && awaits_endpoint_fin(flow) {
+            // The packets may be retransmissions of the FIN, which say nothing about the endpoint.
+            Step::Wait
+        } else {
+            Step::Forget
+        }
+    }
+
     /// Whether a client that has reset a probe had answered an earlier one, and so had closed first.
     fn was_in_time_wait(&self, flow: &Flow) -> bool {
         let has_answered = flow.packets[FROM_CLIENT] > self.packets[FROM_CLIENT] + 1;
@@ -76,8 +119,20 @@ pub(super) fn may_end_unnoticed(flow: &Flow) -> bool {
     flow.is_tcp() && !flow.is_affinity_entry() && !flow.is_pending()
 }
 
+/// Whether the client has closed, and only a peer can report the endpoint's FIN. That peer may be lost before it does.
+fn awaits_endpoint_fin(flow: &Flow) -> bool {
+    flow.mapping.mode == mode::NAT
+        && flow.has(flag::FIN[FROM_CLIENT])
+        && !flow.has(flag::SEEN[FROM_ENDPOINT] | flag::HALF_OPEN)
+}
+
+/// Whether all of the endpoint's segments have passed a peer whose reports are missing.
+fn lacks_replies(flow: &Flow) -> bool {
+    flow.is_tcp() && flow.mapping.mode == mode::NAT && !flow.has(flag::KNOWN[FROM_ENDPOINT])
+}
+
 fn probes(flow: &Flow) -> u8 {
-    PROBES + u8::from(flow.mapping.mode == mode::DIRECT_RETURN)
+    PROBES + u8::from(flow.mapping.mode == mode::DIRECT_RETURN || lacks_replies(flow))
 }
 
 impl Orphans {
@@ -98,28 +153,17 @@ impl Orphans {
         if !is_quiet && flow.has(flag::GAP) && flow.has(flag::FIN[FROM_ENDPOINT]) {
             self.add(slot, flow, now, false);
         }
-        // The node that the replies pass may be lost before it reports the endpoint's FIN.
-        let awaits_report = flow.mapping.mode == mode::NAT
-            && flow.has(flag::FIN[FROM_CLIENT])
-            && !flow.has(flag::SEEN[FROM_ENDPOINT] | flag::HALF_OPEN);
-        if is_quiet && awaits_report && !self.by_slot.contains_key(&slot) && tracked.set(state::PROBED, true) {
+        if is_quiet
+            && awaits_endpoint_fin(flow)
+            && !self.by_slot.contains_key(&slot)
+            && tracked.set(state::PROBED, true)
+        {
             self.add(slot, flow, now + FAILOVER, false);
         }
     }
 
     pub(super) fn add(&mut self, slot: u32, flow: &Flow, now: i64, is_carrier_alive: bool) {
-        let orphan = Orphan {
-            id: flow.mapping.id,
-            packets: flow.packets,
-            seen: flow.seen,
-            probes: 0,
-            probed: now,
-            due: now + INTERVAL,
-            is_carrier_alive,
-            repeats: 0,
-            is_unreported: flow.has(flag::HALF_OPEN)
-                || !flow.has(flag::KNOWN[FROM_ENDPOINT]) && flow.mapping.mode == mode::NAT,
-        };
+        let orphan = Orphan::new(flow, now, is_carrier_alive);
         if let Some(earlier) = self.by_slot.insert(slot, orphan) {
             self.queue.remove(&(earlier.due, slot));
         }
@@ -139,6 +183,12 @@ impl Orphans {
         self.single_bytes.get(&slot) == Some(&flow.mapping.id) && !flow.has(flag::FIN[FROM_CLIENT])
     }
 
+    /// Whether the client has answered the probe of another node that took the flow over, after both sides had closed.
+    fn was_probed_by_peer(&self, slot: u32, flow: &Flow) -> bool {
+        let has_reset_after_fin = flow.has(flag::FIN[FROM_ENDPOINT]) && flow.has(flag::RST[FROM_ENDPOINT]);
+        flow.term > 0 && has_reset_after_fin && self.has_counted_fin(slot, flow)
+    }
+
     pub(in crate::engine) fn probe(&mut self, program: &mut Program, inputs: &Inputs) {
         let now = now();
         for _ in 0..AT_ONCE {
@@ -148,24 +198,32 @@ impl Orphans {
             self.queue.pop_first();
             let flow = program.kernel.slots.get(slot).map(|cell| cell.read());
             let flow = flow.filter(|flow| is_open(flow) && flow.carrier == number(inputs.config.node));
-            match (self.by_slot.get_mut(&slot), flow) {
-                (Some(orphan), Some(flow))
-                    if orphan.probes > 0 && orphan.is_unanswered(&flow) && orphan.repeats < REPEATS =>
-                {
-                    program.probe_client(&flow);
-                    orphan.repeats += 1;
-                    (orphan.probed, orphan.due) = (now, now + (INTERVAL << orphan.repeats));
-                    self.queue.insert((orphan.due, slot));
-                }
-                (Some(orphan), Some(flow)) if orphan.is_silent(&flow) && orphan.probes < probes(&flow) => {
+            let (Some(orphan), Some(flow)) = (self.by_slot.get_mut(&slot), flow) else {
+                self.by_slot.remove(&slot);
+                continue;
+            };
+            let pause = match orphan.next_step(&flow) {
+                Step::Probe => {
                     orphan.probes += 1;
-                    program.probe_client(&flow);
                     let is_last_next = orphan.probes == PROBES && probes(&flow) > PROBES;
-                    (orphan.probed, orphan.due) = (now, now + if is_last_next { AFTER_TIME_WAIT } else { INTERVAL });
-                    self.queue.insert((orphan.due, slot));
+                    if is_last_next { AFTER_TIME_WAIT } else { INTERVAL }
                 }
-                _ => drop(self.by_slot.remove(&slot)),
-            }
+                Step::Repeat => {
+                    orphan.repeats += 1;
+                    INTERVAL << orphan.repeats
+                }
+                Step::Wait => {
+                    self.add(slot, &flow, now + FAILOVER, false);
+                    continue;
+                }
+                Step::Forget => {
+                    self.by_slot.remove(&slot);
+                    continue;
+                }
+            };
+            program.probe_client(&flow);
+            (orphan.probed, orphan.due) = (now, now + pause);
+            self.queue.insert((orphan.due, slot));
         }
     }
 
@@ -177,8 +235,13 @@ impl Orphans {
     /// A session that had ended on a node that is only cut off from this one has been logged there. One without counts would be
     /// logged with false ones.
     pub(super) fn last_event(&self, slot: u32, flow: &Flow, reason: Reason) -> Event {
+        let is_reset = matches!(reason, Reason::ClientRst | Reason::BackendRst);
         match self.probed_and_silent(slot, flow) {
             Some(orphan) if orphan.is_carrier_alive || orphan.is_unreported => Event::Released,
+            // That peer has taken the flow over too, and the reset answers its probe.
+            None if is_reset && lacks_replies(flow) && !flow.has(flag::HALF_OPEN) && !flow.is_handed_over() => {
+                Event::Released
+            }
             Some(_) | None => Event::Closed(reason),
         }
     }
@@ -186,7 +249,7 @@ impl Orphans {
     /// 1 if the answer to a probe has counted the client's FIN, which only the lost node saw, as a byte.
     pub(super) fn fin_bytes(&self, slot: u32, flow: &Flow, reason: Reason) -> u64 {
         let is_unseen = reason == Reason::ClientFin && !flow.has(flag::FIN[FROM_CLIENT]);
-        u64::from(is_unseen && self.probed_and_silent(slot, flow).is_some())
+        u64::from(is_unseen && (self.probed_and_silent(slot, flow).is_some() || self.was_probed_by_peer(slot, flow)))
     }
 
     /// The duration of a flow that only a probe has ended.
@@ -199,7 +262,7 @@ impl Orphans {
     pub(super) fn close_reason(&self, slot: u32, flow: &Flow, reason: Reason) -> Reason {
         let orphan = self.probed_and_silent(slot, flow);
         match reason {
-            Reason::BackendRst if orphan.is_some() => Reason::ClientFin,
+            Reason::BackendRst if orphan.is_some() || self.was_probed_by_peer(slot, flow) => Reason::ClientFin,
             Reason::ClientRst
                 if orphan.is_some_and(|orphan| orphan.was_in_time_wait(flow) || self.has_counted_fin(slot, flow)) =>
             {
@@ -207,6 +270,71 @@ impl Orphans {
             }
             Reason::ClientRst if orphan.is_some() && !flow.has(flag::HALF_OPEN) => Reason::BackendFin,
             _ => reason,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reset_flow_is_logged_only_if_its_replies_were_counted() {
+        let event = |flags| {
+            let mut flow = Flow {
+                flags,
+                ..Flow::default()
+            };
+            (flow.mapping.mode, flow.mapping.client.protocol) = (mode::NAT, crate::abi::TCP);
+            Orphans::default().last_event(0, &flow, Reason::ClientRst)
+        };
+        assert_eq!(
+            [0, flag::KNOWN[FROM_ENDPOINT]].map(event),
+            [Event::Released, Event::Closed(Reason::ClientRst)]
+        );
+    }
+
+    #[test]
+    fn answer_to_the_probe_of_a_peer_is_no_byte() {
+        for (term, expected) in [(0, (Reason::BackendRst, 0)), (1, (Reason::ClientFin, 1))] {
+            let flow = Flow {
+                flags: flag::FIN[FROM_ENDPOINT] | flag::RST[FROM_ENDPOINT],
+                term,
+                ..Flow::default()
+            };
+            let mut orphans = Orphans::default();
+            orphans.note_bytes(0, &flow, 1);
+            let reason = orphans.close_reason(0, &flow, Reason::BackendRst);
+            assert_eq!((reason, orphans.fin_bytes(0, &flow, reason)), expected);
+        }
+    }
+
+    #[test]
+    fn retransmitted_fin_postpones_the_probes_but_other_traffic_ends_them() {
+        let (fin, replies) = (flag::FIN[FROM_CLIENT], flag::SEEN[FROM_ENDPOINT]);
+        for (flags, probes, client_packets, expected) in [
+            (fin, 0, 0, Step::Probe),
+            (fin, 0, 1, Step::Wait),
+            (fin, 1, 0, Step::Repeat),
+            (fin, 1, 1, Step::Probe),
+            (fin | flag::KNOWN[FROM_ENDPOINT], 2, 2, Step::Forget),
+            (fin, 2, 3, Step::Wait),
+            (fin | replies, 0, 1, Step::Forget),
+            (0, 0, 1, Step::Forget),
+            (0, 2, 2, Step::Probe),
+            (0, 3, 3, Step::Forget),
+        ] {
+            let mut flow = Flow {
+                flags,
+                ..Flow::default()
+            };
+            (flow.mapping.mode, flow.mapping.client.protocol) = (mode::NAT, crate::abi::TCP);
+            let orphan = Orphan {
+                probes,
+                ..Orphan::new(&flow, 0, false)
+            };
+            flow.packets[FROM_CLIENT] += client_packets;
+            assert_eq!(orphan.next_step(&flow), expected, "{flags:x} {probes} {client_packets}");
         }
     }
 }
