@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
-use guideway_plan::node::{Incarnation, NodeId};
+use guideway_plan::node::{Incarnation, NodeId, Protocol};
 
 use crate::core::selection::TryLimits;
 
@@ -17,7 +17,7 @@ pub use guideway_accounting::{AccessLogConfig, AccessLogLimits, AccessLogSink, A
 pub struct Config {
     /// The I/O driver.
     pub driver: Driver,
-    /// Worker threads, and so sockets in each socket group. Default: one per core this process may use.
+    /// Worker threads. Default: one per core this process may use.
     pub threads: NonZeroUsize,
     /// Address of listeners without one of their own; `None` is `0.0.0.0` and `[::]`.
     pub data_address: Option<IpAddr>,
@@ -73,6 +73,18 @@ pub struct Config {
     pub access_log: AccessLogConfig,
     /// The node and its incarnation, for session IDs in PROXY headers and to recognize this node's pins.
     pub identity: (NodeId, Incarnation),
+}
+
+/// Workers that accept a TCP listener's connections. On a larger node they pass connections on to the others, so that an idle listener
+/// takes no more memory and file descriptors there.
+const MAX_ACCEPTING_WORKERS: usize = 16;
+
+/// The sockets that a listener has for each address and port.
+pub fn sockets_per_port(protocol: Protocol, threads: NonZeroUsize) -> usize {
+    match protocol {
+        Protocol::Tcp => threads.get().min(MAX_ACCEPTING_WORKERS),
+        Protocol::Udp => threads.get(),
+    }
 }
 
 impl Default for Config {

@@ -306,7 +306,8 @@ impl Control {
         };
         match refusal().map_or_else(bind, Err) {
             Ok(opened) => {
-                for (worker, sockets) in self.shared.workers.iter().zip(opened.sockets) {
+                let workers = self.shared.workers.iter().zip(opened.sockets);
+                for (worker, sockets) in workers.filter(|(_, sockets)| !sockets.is_empty()) {
                     worker.send(WorkerCommand::Listen(key, sockets));
                 }
                 self.groups.insert(key, Group::Open(opened.addresses));

@@ -1,4 +1,4 @@
-//! Socket groups: the `SO_REUSEPORT` sockets of one listener, one for each worker and address.
+//! Socket groups: the `SO_REUSEPORT` sockets of one listener, one for each address on each of its workers.
 //!
 //! A group opens atomically and never changes: adding or closing one socket would rehash most flows to other sockets.
 
@@ -10,7 +10,7 @@ use guideway_plan::Plan;
 use guideway_plan::node::{BindAddress, BindFailure, Protocol, SocketKey};
 use rustix::io::Errno;
 
-use crate::config::Config;
+use crate::config::{Config, sockets_per_port};
 use crate::core::plan_change::is_ipv4_only;
 use crate::io::sockets::tuning::Tuning;
 use crate::io::sockets::{self, Listen};
@@ -50,7 +50,9 @@ pub(crate) fn open(
                 beside_flows: ports.is_leased(key.port),
             },
         };
-        match open_address(kind, listen, held, &mut opened.sockets) {
+        let workers = opened.sockets.iter_mut().enumerate();
+        let members = workers.filter_map(|(worker, sockets)| has_member(key, worker, config).then_some(sockets));
+        match open_address(kind, listen, held, members) {
             Ok(()) => opened.addresses.push(address),
             // A machine without IPv6 has no `[::]` to listen on.
             Err(Errno::AFNOSUPPORT) if ip.is_unspecified() && ip.is_ipv6() => {}
@@ -58,6 +60,11 @@ pub(crate) fn open(
         }
     }
     Ok(opened)
+}
+
+/// Whether a worker has sockets in a group. The port selects the first, so that the listeners spread over all workers.
+pub(super) fn has_member(key: SocketKey, worker: usize, config: &Config) -> bool {
+    (usize::from(key.port) + worker) % config.threads < sockets_per_port(key.protocol, config.threads)
 }
 
 /// One more worker's sockets in an inherited TCP group. Where one cannot be opened, the group's other sockets serve.
@@ -87,11 +94,11 @@ enum Kind {
     },
 }
 
-fn open_address(
+fn open_address<'a>(
     kind: Kind,
     listen: Listen,
     held: &BTreeSet<SocketAddr>,
-    threads: &mut [Vec<OwnedFd>],
+    threads: impl Iterator<Item = &'a mut Vec<OwnedFd>>,
 ) -> Result<(), Errno> {
     if held.contains(&listen.address) {
         return Err(Errno::ADDRINUSE);

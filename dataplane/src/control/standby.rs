@@ -74,9 +74,11 @@ impl Control {
             exports.push(export);
         }
         let (done, all_done) = sync_channel(workers);
-        for (worker, (mut listeners, inherited)) in self.shared.workers.iter().zip(shares) {
+        for (index, (worker, (mut listeners, inherited))) in self.shared.workers.iter().zip(shares).enumerate() {
             // A new UDP socket would steer existing flows away from their workers.
-            for (key, addresses) in groups.iter().filter(|(key, _)| key.protocol == Protocol::Tcp) {
+            let joins =
+                |key: SocketKey| key.protocol == Protocol::Tcp && group::has_member(key, index, &self.shared.config);
+            for (key, addresses) in groups.iter().filter(|(key, _)| joins(**key)) {
                 let extend = || group::extend(*key, addresses, &self.shared.config, Tuning::of_listener(plan, *key));
                 listeners.entry(*key).or_insert_with(extend);
             }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::core::time::Micros;
 
 /// How long a first datagram may wait for its reply. Kernel forwarding reports a reply up to a second late.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a flow counts.
 const MEMORY: Duration = Duration::from_secs(30);
 /// The most flows of one client address that are kept, and the most of all.
@@ -30,7 +30,7 @@ struct Suspect {
 
 impl Suspect {
     fn is_overdue(&self, now: Micros) -> bool {
-        now.since(self.since) >= PATIENCE
+        now.since(self.since) >= TIMEOUT
     }
 }
 

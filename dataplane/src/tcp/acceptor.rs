@@ -4,6 +4,7 @@ mod balance;
 mod multishot;
 mod upgrade;
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -40,6 +41,8 @@ pub(crate) struct Acceptors {
     plan: Option<Arc<Plan>>,
     /// A socket keeps its index while it is open.
     sockets: Vec<Option<Acceptor>>,
+    /// The listeners whose connections have come from other workers, or from the previous process.
+    passed: BTreeMap<SocketKey, Service>,
     /// No slot before this one is free.
     first_free: usize,
     /// Paused sockets with their resume times, earliest first.
@@ -116,6 +119,7 @@ impl Acceptors {
             epoll,
             plan: None,
             sockets: Vec::new(),
+            passed: BTreeMap::new(),
             first_free: 0,
             paused: Vec::new(),
             multishot_indexes: Vec::new(),
@@ -199,13 +203,22 @@ impl Acceptors {
                 None => self.close(index, sessions),
             }
         }
+        for (key, service) in std::mem::take(&mut self.passed) {
+            if change.touches(key) {
+                sessions.flush_undecided();
+                let renewed = Service::of(plan, key, Some(&service), &self.shared);
+                self.passed.extend(renewed.map(|service| (key, service)));
+            } else {
+                self.passed.insert(key, service);
+            }
+        }
         self.plan = Some(Arc::clone(plan));
     }
 
     /// Starts accepting on a listener's sockets.
     pub(crate) fn listen(&mut self, key: SocketKey, sockets: Vec<OwnedFd>, sessions: &Sessions) {
         let Some(plan) = &self.plan else { return };
-        let Some(service) = Service::of(plan, key, None, &self.shared) else {
+        let Some(service) = Service::of(plan, key, self.passed.get(&key), &self.shared) else {
             return;
         };
         for socket in sockets {
@@ -245,6 +258,7 @@ impl Acceptors {
         for index in 0..self.sockets.len() {
             self.close(index, sessions);
         }
+        self.passed.clear();
         self.plan = None;
     }
 
@@ -303,7 +317,7 @@ fn take(shared: &Shared, acceptor: &mut Acceptor, max: usize, sessions: &mut Ses
                     client,
                     permit,
                 };
-                let kept = match acceptor.service.terminates_tls() {
+                let kept = match balance::is_needed(shared, &acceptor.service) {
                     true => balance::pass_on(sessions, connection),
                     false => Some(connection),
                 };

@@ -91,8 +91,8 @@ impl Worker {
                 Protocol::Udp => self.flows.listen(&mut self.ring, key, sockets),
             }
         }
-        let services = self.acceptors.services();
         for Inherited { state, mut incoming } in inherited {
+            let services = self.acceptors.services(&state);
             self.sessions.import(&state, &mut incoming, &services);
             self.flows.import(&mut self.ring, &state, &mut incoming);
             self.handle().beat();

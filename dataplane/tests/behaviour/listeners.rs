@@ -233,3 +233,36 @@ fn nodes_cannot_share_a_port() {
         });
     }
 }
+
+#[test]
+fn large_node_has_sixteen_sockets_for_a_port_and_uses_all_its_workers() {
+    let endpoint = Endpoint::echo();
+    let config = Config {
+        threads: 20.try_into().expect("positive"),
+        ..config(DRIVERS[0])
+    };
+    let (bed, address) = TestBed::with_pool(config, &[endpoint.share()]);
+    let local = format!("0100007F:{:04X} 00000000:0000 0A", address.port());
+    // One entry may be missing from a read while other tests open sockets.
+    eventually("sixteen listening sockets", || {
+        let sockets = std::fs::read_to_string("/proc/net/tcp").expect("procfs");
+        match sockets.matches(&local).count() {
+            16 => Ok(()),
+            other => Err(other),
+        }
+    });
+    let mut open = Vec::new();
+    eventually("a session on every worker", || {
+        for _ in 0..5 {
+            let mut client = dial(address);
+            client.write_all(b"x").expect("write");
+            assert_eq!(read_exactly(&client, 1), b"x");
+            open.push(client);
+        }
+        let rows = bed.plane.sessions(|_| true).found;
+        match std::collections::BTreeSet::from_iter(rows.iter().map(|row| row.id.seat)).len() {
+            20 => Ok(()),
+            other => Err(other),
+        }
+    });
+}

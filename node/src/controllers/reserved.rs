@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use guideway_config::Config;
 use guideway_dataplane::DataPlane;
+use guideway_dataplane::config::sockets_per_port;
 use guideway_plan::Plan;
 use guideway_plan::node::{BindFailure, BindResult, Protocol, SocketKey};
 use guideway_plan::plan::Listener;
@@ -227,14 +228,14 @@ impl ListenerFilter {
     /// which the listeners that are bound already come first.
     fn beyond_descriptors(&self, plan: &Plan, limit: u64) -> Refused {
         let budget = limit - RESERVED_DESCRIPTORS.min(limit / 2);
-        let threads = self.config.data.threads.get() as u64;
         let cost = |listener: &Listener| {
             let addresses = listener
                 .socket
                 .address
                 .resolve(self.config.data.address)
                 .map_or(2, |_| 1);
-            threads * addresses * proxied_ports(listener) as u64
+            let sockets = sockets_per_port(listener.socket.protocol, self.config.data.threads);
+            (sockets * addresses * proxied_ports(listener)) as u64
         };
         let mut sockets = Vec::from_iter(plan.listeners.iter().map(|listener| (listener, cost(listener))));
         if sockets.iter().map(|(_, cost)| cost).sum::<u64>() <= budget {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use guideway_plan::node::SocketKey;
+use guideway_plan::node::{Protocol, SocketKey};
 use rustix::event::epoll;
 
 use super::Acceptors;
@@ -30,16 +30,17 @@ impl Acceptors {
                 multishot.waiting.clear();
             }
         }
+        self.passed.clear();
         self.paused.clear();
         self.multishot_indexes.clear();
         (self.plan, self.first_free) = (None, 0);
     }
 
-    /// What each listening socket serves.
-    pub(crate) fn services(&self) -> BTreeMap<SocketKey, Service> {
-        let acceptors = self.sockets.iter().flatten();
-        acceptors
-            .map(|acceptor| (acceptor.key, acceptor.service.clone()))
-            .collect()
+    /// The service of each listener that an old worker's connections use.
+    pub(crate) fn services(&mut self, state: &WorkerState) -> BTreeMap<SocketKey, Service> {
+        let listeners = state.profiles.iter().map(|profile| profile.socket);
+        let listeners = listeners.chain(state.accepted.iter().map(|(key, _)| *key));
+        let tcp = listeners.filter(|key| key.protocol == Protocol::Tcp);
+        tcp.filter_map(|key| Some((key, self.service(key)?))).collect()
     }
 }

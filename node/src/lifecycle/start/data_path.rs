@@ -130,6 +130,7 @@ fn data_plane_config(config: &Config, identity: (NodeId, Incarnation)) -> guidew
     guideway_dataplane::Config {
         driver: config.data.driver,
         threads: config.data.threads,
+        max_pipes: (16 * config.data.threads.get()).max(64),
         data_address: config.data.address,
         source_addresses: config.data.source_addresses.clone(),
         connect_timeout: config.data.connect_timeout,
