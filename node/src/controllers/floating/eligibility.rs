@@ -30,8 +30,8 @@ use crate::telemetry::readiness::Readiness;
 /// The longest time between two decisions.
 const STEP_INTERVAL: Duration = Duration::from_millis(200);
 
-/// For this long after an in-place upgrade, the lack of a leader moves no address. The peers have to connect again, while two processes
-/// compete for the CPU.
+/// After an in-place upgrade, the lack of a leader moves no address until the node has heard from one, or for this long. The peers have to
+/// connect again, while two processes compete for the CPU.
 const RECONNECT_GRACE: Duration = Duration::from_secs(15);
 
 /// Queries that are relayed at once; further ones wait in their queue.
@@ -58,7 +58,7 @@ impl EligibilityTask {
     }
 
     async fn decide(&self, mut rounds: watch::Receiver<Round>) {
-        let grace = self.is_upgrade.then(|| Instant::now() + RECONNECT_GRACE);
+        let mut grace = self.is_upgrade.then(|| Instant::now() + RECONNECT_GRACE);
         let (mut eligibility, mut queries, mut ticks) =
             (Eligibility::default(), FuturesUnordered::new(), interval(STEP_INTERVAL));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -68,6 +68,7 @@ impl EligibilityTask {
                 Ok(()) = rounds.changed() => ticks.reset(),
                 Some((query, response)) = queries.next() => eligibility.receive(query, response, Instant::now()),
             }
+            grace.take_if(|_| matches!(self.consensus.leader_contact(), LeaderContact::Current));
             let (round, now) = (rounds.borrow_and_update(), Instant::now());
             let mut verdict = eligibility.step(&self.facts(&round, grace.is_some_and(|end| now < end)), now);
             let ask = |query| async move { (query, rpc::offer(&self.consensus, query).await) };
