@@ -85,11 +85,18 @@ const SESSION_ORDER: &[Parameter] = &[(
     "Sort key: name, age, idle, bytes, rate, client or endpoint. Prefix it with - for descending order.",
 )];
 
-const SESSION_GROUPS: &[Parameter] = &[(
-    "groupBy",
-    STRING,
-    "Comma-separated list of client, endpoint, listener, node, protocol and route. Defaults to route,endpoint.",
-)];
+const SESSION_GROUPS: &[Parameter] = &[
+    (
+        "groupBy",
+        STRING,
+        "Comma-separated list of client, endpoint, listener, node, protocol and route. Defaults to route,endpoint.",
+    ),
+    (
+        "rankBy",
+        STRING,
+        "Which groups come first: those with the most throughput, the default, or sessions.",
+    ),
+];
 
 const TRAFFIC_STATS: &[Parameter] = &[
     (

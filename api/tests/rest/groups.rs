@@ -107,7 +107,12 @@ async fn group_by_combines_with_selectors() {
     let few = client.get(&format!("{ALL}?groupBy=client&limit=1")).await;
     assert_eq!(groups(&few.expect(200)).len(), 1);
     assert!(few.warnings()[0].contains("2 more groups"), "{:?}", few.warnings());
+    let largest = client
+        .get(&format!("{ALL}?groupBy=client&rankBy=sessions&limit=1"))
+        .await;
+    assert_eq!(groups(&largest.expect(200))[0].0, json!({"client": "10.1.0.1"}));
     for query in [
+        "rankBy=colour",
         "groupBy=colour",
         "groupBy=node,",
         "groupBy=node,node",

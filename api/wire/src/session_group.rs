@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::TransportProtocol;
 
-/// Active sessions aggregated by the fields in `groupBy`. Groups are sorted by throughput, highest first.
+/// Active sessions aggregated by the fields in `groupBy`. Groups are sorted by `rankBy`, highest first.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupBody {

@@ -58,18 +58,26 @@ pub(crate) async fn find(server: &Server, target: &Target, parameters: &Paramete
     let limit = parameters.limit()?.unwrap_or(MAX_GROUPS).min(MAX_GROUPS);
     let state = server.state(Freshness::Local).await?;
     let selection = SessionSelection::read(&state, parameters, target, MAX_GROUPS)?;
+    let by_sessions = match parameters.get("rankBy") {
+        None | Some("throughput") => false,
+        Some("sessions") => true,
+        Some(_) => return Err(Status::bad_request("rankBy: must be throughput or sessions")),
+    };
     let snapshot = server.session_cache.snapshot(&server.cluster).await;
     let mut warnings = session_cache::missing(&state, &snapshot);
     let target = target.clone();
     let found = blocking(move || {
-        let groups = grouped(&state, &snapshot, &selection, &by);
+        let mut groups = grouped(&state, &snapshot, &selection, &by);
+        if by_sessions {
+            groups.sort_by_key(|group| std::cmp::Reverse(group.sums.sessions));
+        }
         let left = groups.len().saturating_sub(limit);
         let shown = groups.into_iter().take(limit);
         let items: Vec<Value> = shown.map(|group| encode(&target, &snapshot, group)).collect();
         (items, left)
     });
     let (items, left) = found.await?;
-    if left > 0 {
+    if left > 0 && !by_sessions {
         warnings.push(format!(
             "{left} more groups with lower throughput are not shown: group by fewer fields, or use a selector"
         ));

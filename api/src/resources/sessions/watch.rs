@@ -15,7 +15,9 @@ use axum::http::Response;
 use bytes::Bytes;
 use futures_util::stream;
 use guideway_plan::NodeId;
-use guideway_plan::session::{SessionEvent, SessionEvents, SessionId, WatchCursor, WatchCursors};
+use guideway_plan::session::{
+    NamedSession, SessionEvent, SessionEvents, SessionId, SessionQuery, WatchCursor, WatchCursors,
+};
 use guideway_state::State;
 use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
@@ -36,7 +38,7 @@ use crate::ports::FoundSessions;
 use crate::request::target::Target;
 use crate::rest::watch::event::Encoder;
 
-/// Sessions per chunk of initial events.
+/// Sessions per chunk of initial events. They are fetched in larger pages, because each page makes every node scan all its sessions.
 const CHUNK: usize = 1000;
 
 /// Handles a watch of sessions.
@@ -51,7 +53,8 @@ pub(crate) async fn watch(
         server.admit_session_watch(&target.caller)?,
     ];
     let state = server.state(Freshness::Local).await?;
-    let selection = SessionSelection::read(&state, parameters, target, CHUNK)?.named(target.name.as_deref());
+    let selection =
+        SessionSelection::read(&state, parameters, target, SessionQuery::MOST)?.named(target.name.as_deref());
     if let Some(field) = selection.filter().changing_field() {
         return Err(Status::bad_request(format!(
             "a watch cannot select by {field}, because changes to it produce no events: remove the selector, or list \
@@ -70,6 +73,8 @@ pub(crate) async fn watch(
         selection,
         cursors,
         phase,
+        unsent: Vec::new().into_iter(),
+        has_more: true,
         unresponsive_since: BTreeMap::new(),
         next_poll: now,
         next_bookmark: bookmarks.then(|| now + limits.bookmark_interval),
@@ -125,6 +130,9 @@ struct Watcher {
     /// Each node's event cursor.
     cursors: WatchCursors,
     phase: Phase,
+    /// The rest of the last page of existing sessions, and whether another page follows.
+    unsent: std::vec::IntoIter<NamedSession>,
+    has_more: bool,
     /// Unresponsive nodes, with the time of their first missed poll.
     unresponsive_since: BTreeMap<NodeId, Instant>,
     next_poll: Instant,
@@ -215,21 +223,21 @@ impl Watcher {
             return Vec::new();
         };
         let _turn = self.server.queue_query(&self.target.caller).await;
-        let state = Arc::clone(&self.server.cluster.watch().borrow().state);
-        let FoundSessions {
-            page,
-            silent: unresponsive,
-        } = selection.page(&*self.server.cluster, &state).await;
-        let (more, mark_end) = (selection.advance(&page), *mark_end);
+        let (state, mark_end) = (Arc::clone(&self.server.cluster.watch().borrow().state), *mark_end);
+        if self.unsent.as_slice().is_empty() {
+            let FoundSessions { page, silent } = selection.page(&*self.server.cluster, &state).await;
+            self.has_more = selection.advance(&page);
+            self.cursors.add(page.marks.clone());
+            self.track_responses(page.marks.iter().map(|(node, _)| node), &silent);
+            self.unsent = page.sessions.into_iter();
+        }
         let mut lines = Vec::new();
-        self.cursors.add(page.marks.clone());
-        self.track_responses(page.marks.iter().map(|(node, _)| node), &unresponsive);
-        for found in page.sessions {
+        for found in Vec::from_iter(self.unsent.by_ref().take(CHUNK)) {
             let object = encode::row(&state, &self.target, found.id, &found.row);
             self.line("ADDED", object, &mut lines);
         }
-        if !more {
-            self.phase = Phase::Events;
+        if !self.has_more && self.unsent.as_slice().is_empty() {
+            (self.phase, self.unsent) = (Phase::Events, Vec::new().into_iter());
             if mark_end {
                 lines.extend(self.encoder.bookmark(&self.cursors, true));
             }

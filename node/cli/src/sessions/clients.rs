@@ -2,22 +2,35 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
 
+use guideway_client::list::Page;
+use guideway_client::{Client, RequestError};
 use guideway_system::text::columns;
+use guideway_wire::Computed;
+use guideway_wire::session_group::GroupBody;
 use serde_json::{Value, json};
 
-use super::live::Session;
-use super::size;
+use super::filter::Filter;
+use super::live::collection_of;
+use super::{size, warn};
 
 /// The first `limit` clients as a table, and as items for JSON and YAML.
-pub(super) fn ranking(sessions: &[Session], limit: usize) -> (String, Vec<Value>) {
-    let mut clients: BTreeMap<IpAddr, (usize, u64)> = BTreeMap::new();
-    for session in sessions {
-        if let Ok(client) = session.client.parse::<SocketAddr>() {
-            let (count, bytes) = clients.entry(client.ip()).or_default();
-            (*count, *bytes) = (*count + 1, bytes.saturating_add(session.total()));
-        }
+pub(super) async fn ranking(
+    client: &Client,
+    filter: &Filter,
+    limit: usize,
+) -> Result<(String, Vec<Value>), RequestError> {
+    let groups = collection_of("sessiongroups", filter.namespace.as_deref());
+    let path = filter.query(&groups, &[("groupBy", "client"), ("rankBy", "sessions")]);
+    let (response, warnings) = client.get_warned(&path).await?;
+    warn(&warnings);
+    // A client has a group in each namespace that it uses.
+    let mut clients: BTreeMap<String, (u64, u64)> = BTreeMap::new();
+    for group in serde_json::from_value::<Page<Computed<GroupBody>>>(response)?.items {
+        let GroupBody { spec, status } = group.body;
+        let (count, bytes) = clients.entry(spec.client.unwrap_or_default()).or_default();
+        *count += status.sessions;
+        *bytes = (bytes.saturating_add(status.bytes_from_client)).saturating_add(status.bytes_from_endpoint);
     }
     let mut clients = Vec::from_iter(clients);
     clients.sort_by_key(|(_, totals)| Reverse(*totals));
@@ -26,10 +39,10 @@ pub(super) fn ranking(sessions: &[Session], limit: usize) -> (String, Vec<Value>
     rows.extend(
         clients
             .iter()
-            .map(|(ip, (count, bytes))| [count.to_string(), size::bytes(*bytes), ip.to_string()]),
+            .map(|(ip, (count, bytes))| [count.to_string(), size::bytes(*bytes), ip.clone()]),
     );
     let items = clients
         .iter()
         .map(|(ip, (count, bytes))| json!({"client": ip, "sessions": count, "bytes": bytes}));
-    (columns::aligned(&rows, ""), items.collect())
+    Ok((columns::aligned(&rows, ""), items.collect()))
 }

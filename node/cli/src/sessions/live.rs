@@ -56,9 +56,13 @@ pub(super) struct Listed {
 
 /// The collection of a namespace, or of all.
 pub(super) fn collection(namespace: Option<&str>) -> String {
+    collection_of("sessions", namespace)
+}
+
+pub(super) fn collection_of(plural: &str, namespace: Option<&str>) -> String {
     match namespace {
-        Some(namespace) => format!("{GROUP}/namespaces/{}/sessions", encoded(namespace)),
-        None => format!("{GROUP}/sessions"),
+        Some(namespace) => format!("{GROUP}/namespaces/{}/{plural}", encoded(namespace)),
+        None => format!("{GROUP}/{plural}"),
     }
 }
 

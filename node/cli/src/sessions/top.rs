@@ -14,9 +14,6 @@ use super::live::{PAGE, Session, fetch};
 use super::{SessionsError, clients, warn, write};
 use crate::format::OutputArg;
 
-/// The sessions that one refresh counts by client.
-const MAX_COUNTED: usize = 10 * PAGE;
-
 /// Arguments of `guideway sessions top`.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
@@ -64,10 +61,10 @@ pub(super) async fn run(client: &Client, arguments: &Arguments) -> Result<(), Se
     let mut before: Option<(Sample, Instant)> = None;
     loop {
         ticks.tick().await;
-        let sessions = fetch_candidates(client, arguments).await?;
         let (table, items) = if arguments.by == By::Sessions {
-            clients::ranking(&sessions, arguments.limit as usize)
+            clients::ranking(client, &arguments.filter, arguments.limit as usize).await?
         } else {
+            let sessions = fetch_candidates(client, arguments).await?;
             let now = Instant::now();
             let last = before.replace((Sample::at(&sessions), now));
             if last.is_none() && arguments.by == By::Rate {
@@ -97,8 +94,7 @@ pub(super) async fn run(client: &Client, arguments: &Arguments) -> Result<(), Se
 /// Fetches the candidates. Ranking by rate skips sessions that have been idle since the last sample.
 async fn fetch_candidates(client: &Client, arguments: &Arguments) -> Result<Vec<Session>, SessionsError> {
     let (filter, most) = match arguments.by {
-        By::Bytes => (arguments.filter.clone(), arguments.limit as usize),
-        By::Sessions => (arguments.filter.clone(), MAX_COUNTED),
+        By::Bytes | By::Sessions => (arguments.filter.clone(), arguments.limit as usize),
         By::Rate => {
             let max_idle = format!("{}s", 2 * arguments.interval + 1);
             (arguments.filter.clone().with_max_idle(max_idle), PAGE)
