@@ -10,14 +10,14 @@ pub trait UserEvents: Send + Sync + 'static {
     fn note(&self, about: About, act: Act, by: &str);
 
     /// The user-action Events of every live node.
-    fn deeds(&self) -> BoxFuture<'_, FoundUserEvents>;
+    fn user_events(&self) -> BoxFuture<'_, FoundUserEvents>;
 }
 
 /// The nodes' user-action Events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FoundUserEvents {
     /// The Events of all nodes, oldest first within each node.
-    pub deeds: Vec<UserEvent>,
+    pub user_events: Vec<UserEvent>,
     /// Nodes that did not respond, whose Events are missing.
     pub silent: Vec<NodeId>,
 }

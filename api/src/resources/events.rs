@@ -69,13 +69,13 @@ pub(crate) async fn find(server: &Server, target: &Target, parameters: &Paramete
 
 /// The events in the target's namespace, oldest first, and a warning about unresponsive nodes.
 async fn objects(server: &Server, state: &State, target: &Target) -> (Vec<Value>, Option<String>) {
-    let found = server.cluster.deeds().await;
+    let found = server.cluster.user_events().await;
     let cluster_events = state.events().flat_map(|event| {
         let objects = encode_cluster_event(state, event).into_iter();
         objects.map(|object| (event.time, object))
     });
     let user_events = found
-        .deeds
+        .user_events
         .iter()
         .map(|action| (action.last, encode_user_action(action)));
     let mut all: Vec<(UnixMillis, Value)> = cluster_events.chain(user_events).collect();

@@ -54,7 +54,7 @@ pub(crate) struct MemoryCluster {
     /// The simulated active sessions.
     pub(crate) live: LiveSessions,
     /// User-action Events.
-    deeds: Mutex<kept::UserEvents>,
+    user_events: Mutex<kept::UserEvents>,
     /// The audit logs of nodes.
     pub(crate) audits: Mutex<Vec<(NodeId, AuditLog)>>,
     /// Nodes that do not respond to event, probe and audit queries.
@@ -89,7 +89,7 @@ impl MemoryCluster {
             }]),
             sealing: Sealing(SealingKeys::generate().expect("random bytes")),
             live: LiveSessions::default(),
-            deeds: Mutex::new(kept::UserEvents::new("a")),
+            user_events: Mutex::new(kept::UserEvents::new("a")),
             audits: Mutex::default(),
             silent: Mutex::default(),
         };
@@ -297,14 +297,14 @@ impl AuditLogs for MemoryCluster {
 
 impl UserEvents for MemoryCluster {
     fn note(&self, about: About, act: Act, by: &str) {
-        let mut deeds = self.deeds.lock().expect("lock");
-        deeds.note(about, act, by, now());
+        let mut user_events = self.user_events.lock().expect("lock");
+        user_events.note(about, act, by, now());
     }
 
-    fn deeds(&self) -> BoxFuture<'_, FoundUserEvents> {
-        let deeds = self.deeds.lock().expect("lock").kept().cloned().collect();
+    fn user_events(&self) -> BoxFuture<'_, FoundUserEvents> {
+        let user_events = self.user_events.lock().expect("lock").kept().cloned().collect();
         let silent = self.silent.lock().expect("lock").clone();
-        async move { FoundUserEvents { deeds, silent } }.boxed()
+        async move { FoundUserEvents { user_events, silent } }.boxed()
     }
 }
 

@@ -43,7 +43,7 @@ pub(crate) struct ConsensusCluster {
     rpc: RpcClient,
     data_path: DataPath,
     heartbeats: HeartbeatView,
-    deeds: UserEventLog,
+    user_events: UserEventLog,
     parts: Arc<dyn Parts>,
 }
 
@@ -53,7 +53,7 @@ impl ConsensusCluster {
         readiness: Readiness,
         data_path: DataPath,
         heartbeats: HeartbeatView,
-        deeds: UserEventLog,
+        user_events: UserEventLog,
         parts: Arc<dyn Parts>,
     ) -> ConsensusCluster {
         ConsensusCluster {
@@ -62,7 +62,7 @@ impl ConsensusCluster {
             readiness,
             data_path,
             heartbeats,
-            deeds,
+            user_events,
             parts,
         }
     }
@@ -303,18 +303,22 @@ impl AuditLogs for ConsensusCluster {
 
 impl UserEvents for ConsensusCluster {
     fn note(&self, about: About, act: Act, by: &str) {
-        self.deeds.note(about, act, by);
+        self.user_events.note(about, act, by);
     }
 
-    fn deeds(&self) -> BoxFuture<'_, FoundUserEvents> {
+    fn user_events(&self) -> BoxFuture<'_, FoundUserEvents> {
         async move {
             let results = self.rpc.call_all(&RpcRequest::Deeds, |response| match response {
-                RpcResponse::Deeds(deeds) => Some(deeds),
+                RpcResponse::Deeds(user_events) => Some(user_events),
                 _ => None,
             });
             let results = results.await;
             FoundUserEvents {
-                deeds: results.responses.into_iter().flat_map(|(_, deeds)| deeds).collect(),
+                user_events: results
+                    .responses
+                    .into_iter()
+                    .flat_map(|(_, user_events)| user_events)
+                    .collect(),
                 silent: results.silent,
             }
         }
