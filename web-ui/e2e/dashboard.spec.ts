@@ -150,7 +150,7 @@ test("each page is drawn, in light and dark, and on a phone", async () => {
     ["flow", "flow", /as of/],
     ["tables", "tables", /generation/],
     ["drains", "drains", /No drains/],
-    ["health", "health", /checked endpoints, all up/],
+    ["health", "health", /checked endpoints, none down/],
     ["events", "events", /LeaderElected/],
     ["audit", "audit", /tcproutes shop\/web/],
     ["history", "history", /created/],

@@ -36,7 +36,7 @@ function restore(): void {
 test.beforeAll(() => {
   guideway("apply -f -", "{apiVersion: v1, kind: Namespace, metadata: {name: shop}}");
   guideway(`expose web -n shop --address ${given("ADDRESS")} --port 80 --to web-1=${first} --to web-2=${second} --allow any`);
-  guideway(`expose other --address ${given("ADDRESS")} --port 81 --to ${spare} --allow any`);
+  guideway(`expose other --address ${given("ADDRESS")} --port 81 --to ${second} --allow any`);
   configuration = guideway("export -n shop");
 });
 
@@ -139,6 +139,7 @@ const ROLES = [
 for (const { name, flags, offered, namespaces } of ROLES) {
   for (const namespace of namespaces) {
     test(`${name} in ${namespace || "all namespaces"}`, async ({ page }) => {
+      test.slow(); // The configuration is restored after each dialog, which takes minutes for a role that may write.
       const token = guideway(`token create ${name} ${flags}`).trim();
       restore();
       await fromDist(page);

@@ -194,7 +194,7 @@ test("no claim becomes a built-in identity", async ({ page, request }) => {
   await expect(page.getByText("corp:mallory@example.com", { exact: true }).first()).toBeVisible();
   expect(await status(request, await cookieOf(page))).toBe(403);
   const forged = bearer(idp.mint({ email: "admin", groups: "system:masters" }));
-  expect(await (await request.get(`${api}/sign-in`, { headers: forged })).json()).toEqual({ user: "corp:admin", groups: ["corp:system:masters", "system:authenticated"] });
+  expect(await (await request.get(`${api}/sign-in`, { headers: forged })).json()).toEqual({ user: "corp:admin", groups: ["corp:system:masters", "system:authenticated"], namespaces: [] });
   for (const prefix of ["", "sys", "system:", "token:"]) {
     expect(() => demo.kubectl(["apply", "-f", "-"], manifest({ groupsPrefix: prefix }))).toThrow(/spec.groupsPrefix/);
   }

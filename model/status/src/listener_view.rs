@@ -42,6 +42,7 @@ pub(crate) fn own(state: &dyn StateView) -> &'static [&'static str] {
 }
 
 /// Begins the `Programmed` message of a listener that has no certificate.
+/// Part of the stored format: released levels mark such a listener by this prefix alone.
 pub(crate) const NO_CERTIFICATE: &str = "without a certificate its connections are refused";
 
 /// A listener, evaluated against the configuration alone.

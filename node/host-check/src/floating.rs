@@ -33,20 +33,22 @@ pub(super) static SUBJECTS: [&Subject; 2] = [&CAPABILITIES, &HEARTBEATS];
 
 pub(super) async fn items(config: &Config) -> [Item; 2] {
     let addresses = from_node(config).await.unwrap_or_default();
-    let own = format!("{:?}", config.name);
-    let failure = |reason: &str| {
-        let mut failures = addresses.iter().flat_map(addresses::failures);
-        let found = failures.find(|failure| failure.reason == reason && failure.message.contains(&own));
-        found.map(|failure| failure.message.replace(char::is_control, " "))
-    };
     let serves = |address: &FloatingAddress| {
         address.status.nodes.contains(&config.name) || address.status.successors.contains(&config.name)
+    };
+    // A node without the capabilities is neither a holder nor a successor.
+    let failure = |reason: &str, is_served: bool| {
+        let own = addresses.iter().filter(|address| serves(address) == is_served);
+        let found = own
+            .flat_map(addresses::failures)
+            .find(|failure| failure.reason == reason);
+        found.map(|failure| failure.message.replace(char::is_control, " "))
     };
     let is_serving = addresses
         .iter()
         .any(|address| address.status.announce == Announce::Layer2 && serves(address));
     let capabilities = match (
-        failure("MissingCapabilities"),
+        failure("MissingCapabilities", false).filter(|_| !is_serving),
         guideway_vip::host::missing_capabilities(true).as_slice(),
     ) {
         (Some(message), _) => CAPABILITIES.found(Verdict::Change, message),
@@ -54,7 +56,7 @@ pub(super) async fn items(config: &Config) -> [Item; 2] {
         (None, []) => CAPABILITIES.found(Verdict::Ok, "this process has them"),
         (None, missing) => CAPABILITIES.found(Verdict::Change, format!("this process lacks {}", missing.join(" and "))),
     };
-    let heartbeats = match failure("HeartbeatsBlocked") {
+    let heartbeats = match failure("HeartbeatsBlocked", true) {
         Some(message) => HEARTBEATS.found(Verdict::Change, message),
         None if is_serving => HEARTBEATS.found(Verdict::Ok, "passing"),
         None => HEARTBEATS.found(Verdict::Unknown, "requires a running node with a Layer2 address"),

@@ -2487,7 +2487,7 @@ export interface components {
              */
             longestLeaseMilliseconds: number;
             /** @description The switchover in progress. */
-            switchover?: components["schemas"]["dev.guideway.v1alpha1.SwitchoverStatus"];
+            switchover?: components["schemas"]["dev.guideway.v1alpha1.RunningSwitchover"];
         };
         /**
          * @description Whether a Backend has a writer.
@@ -2495,7 +2495,7 @@ export interface components {
          */
         "dev.guideway.v1alpha1.WriterPhase": "Open" | "Fencing" | "Vacant";
         /** @description A switchover in progress. */
-        "dev.guideway.v1alpha1.SwitchoverStatus": {
+        "dev.guideway.v1alpha1.RunningSwitchover": {
             /** @description The name that its client has chosen. */
             name: string;
             /** @description How far it has come. */
@@ -4831,7 +4831,7 @@ export interface components {
                 }[];
             };
         };
-        /** @description Active sessions aggregated by the fields in `groupBy`. Groups are sorted by throughput, highest first. */
+        /** @description Active sessions aggregated by the fields in `groupBy`. Groups are sorted by `rankBy`, highest first. */
         "dev.guideway.v1alpha1.SessionGroup": {
             /** @description Group and version of the object's schema. */
             apiVersion?: string;

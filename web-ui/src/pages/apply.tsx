@@ -7,11 +7,11 @@ import { Card, Fault, PageHead } from "../parts/basics";
 import { ConfirmWithin } from "../parts/confirm-within";
 import { Preview } from "../parts/preview";
 import { reportWrite } from "../parts/report";
-import { changeDraft, draft, openDraft, sentDraft } from "../state/draft";
+import { EXAMPLE, changeDraft, draft, openDraft, sentDraft } from "../state/draft";
 import { EDITOR, PartlyApplied, apply, attempt, isService, openToEdit, parse } from "../state/manifests";
 import { changeCount } from "../state/notices";
 import { useNamespace } from "../state/objects";
-import { useWritableKinds } from "../state/rights";
+import { useMay, useWritableKinds } from "../state/rights";
 import { replaceQuery, usePlace } from "../state/route";
 import { useStore } from "../state/store";
 import { word } from "../state/shell";
@@ -53,7 +53,10 @@ export function ApplyPage() {
   }, [text]);
   const kinds = useWritableKinds();
   const changed = useStore(changeCount);
-  const { parts, faults } = useMemo(() => parse(settled, namespace), [settled, namespace, kinds]);
+  // The example is a Backend, which an operator may not write.
+  const mayTryExample = useMay("patch", resources.backend, namespace);
+  const manifests = settled === EXAMPLE && !mayTryExample ? "" : settled;
+  const { parts, faults } = useMemo(() => parse(manifests, namespace), [manifests, namespace, kinds]);
   const tried = useQuery({
     queryKey: ["try", settled, namespace, round, changed, opened?.follows],
     enabled: parts.length > 0 && faults.length === 0,

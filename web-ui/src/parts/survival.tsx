@@ -19,10 +19,9 @@ export function SurvivalBadge({ survival }: { survival: RouteSurvival | undefine
 export function SurvivalReason({ survival }: { survival: RouteSurvival | undefined }) {
   if (!survival || survival.isIntended) return null;
   if (survival.survives) {
-    const exception = survival.message.split("; ").slice(1).join("; ");
-    return exception ? (
+    return survival.exception ? (
       <div className="said">
-        <strong>Not every session would survive its node:</strong> <Message text={exception} />
+        <strong>Not every session would survive its node:</strong> <Message text={survival.exception} />
       </div>
     ) : null;
   }

@@ -12,7 +12,7 @@ export interface Draft {
 
 const KEPT = "guideway.manifests";
 
-const EXAMPLE = `# One or more objects, separated by ---.
+export const EXAMPLE = `# One or more objects, separated by ---.
 # Nothing changes until you select Apply.
 apiVersion: guideway.dev/v1alpha1
 kind: Backend

@@ -13,6 +13,12 @@ describe("routeSurvival", () => {
     expect(routeSurvival(condition("Unknown", "Pending"), auto)).toMatchObject({ survives: undefined, reason: "Pending" });
   });
 
+  it("finds the sessions that are an exception by reason and type", () => {
+    const proxied = { type: "guideway.dev/ProxiedConnections", status: "True", message: "2 open" } as Condition;
+    const cases = [condition("True", "NAT"), condition("True", "Partial"), [...condition("True", "NAT"), proxied]];
+    expect(cases.map((conditions) => routeSurvival(conditions, undefined)?.exception)).toEqual([undefined, "why", "2 open"]);
+  });
+
   it("takes a route without the condition for proxied only if its pool is", () => {
     expect(routeSurvival([], pool({}))).toMatchObject({ survives: false, reason: "Proxy", isIntended: true });
     expect(routeSurvival([], pool({ forwarding: { mode: "NAT" } }))).toBeUndefined();

@@ -2,12 +2,15 @@
 import type { Condition, Pool } from "../api/types";
 
 export const SURVIVES_NODE_LOSS = "guideway.dev/SurvivesNodeLoss";
+const PROXIED_CONNECTIONS = "guideway.dev/ProxiedConnections";
 
 export interface RouteSurvival {
   /** Undefined while Auto probes the endpoints. */
   survives: boolean | undefined;
   reason: string;
   message: string;
+  /** Which sessions of a forwarded route would not survive. */
+  exception?: string | undefined;
   /** Whether the route asks for the proxy, so that not surviving is no fault. */
   isIntended: boolean;
 }
@@ -19,7 +22,8 @@ export function routeSurvival(conditions: Condition[], pool: Pool | undefined): 
   const condition = conditions.find((one) => one.type === SURVIVES_NODE_LOSS);
   if (condition) {
     const survives = condition.status === "Unknown" ? undefined : condition.status === "True";
-    return { survives, reason: condition.reason ?? "", message: condition.message ?? "", isIntended: false };
+    const exception = condition.reason === "Partial" ? condition : conditions.find((one) => one.type === PROXIED_CONNECTIONS);
+    return { survives, reason: condition.reason ?? "", message: condition.message ?? "", exception: exception?.message, isIntended: false };
   }
   if (!pool?.status?.endpoints?.length || pool.spec?.forwarding) return undefined;
   return { survives: false, reason: "Proxy", message: PROXIED, isIntended: true };

@@ -76,6 +76,7 @@ pub enum WriterPhase {
 /// A switchover in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[schemars(rename = "RunningSwitchover")]
 pub struct SwitchoverStatus {
     /// The name that its client has chosen.
     pub name: String,
