@@ -226,6 +226,8 @@ fn wrong_sessions(api: &Api, since: SystemTime, last_kill: Option<SystemTime>) -
         return Vec::new();
     }
     let closed = wait::until("the closed sessions", || list("closedsessions"));
+    // Again, because a client that has connected meanwhile may have reused a port.
+    let clients = self::clients(since);
     let mut wrong = misreported(&clients, &closed, last_kill);
     wrong.extend(overlong(&clients, &closed));
     wrong

@@ -36,7 +36,7 @@ pub struct Record {
     pub side: Side,
     /// Its transport.
     pub transport: Transport,
-    /// That end's address. The port is 0 if a client could not connect.
+    /// That end's address.
     pub local: SocketAddr,
     /// The other address: the listener for a client, and the packets' source for a server.
     pub peer: SocketAddr,

@@ -24,8 +24,12 @@ impl Stream {
     }
 
     /// [`Stream::connect`] with another timeout for the handshake, reads and writes.
-    pub(super) fn connect_within(listener: SocketAddr, client: SocketAddr, timeout: Duration) -> io::Result<Stream> {
-        let socket = traffic::connect_within(listener, client, timeout)
+    pub(super) fn connect_within(
+        listener: SocketAddr,
+        mut client: SocketAddr,
+        timeout: Duration,
+    ) -> io::Result<Stream> {
+        let socket = traffic::connect_noting(listener, &mut client, timeout)
             .inspect_err(|error| Recorder::open(Side::Client, Transport::Tcp, client, listener).fail(error))?;
         Stream::new(Side::Client, socket, listener)
     }

@@ -178,11 +178,21 @@ pub fn connect_from(listener: SocketAddr, client: SocketAddr) -> io::Result<TcpS
 
 /// [`connect_from`] with another timeout for the handshake, reads and writes.
 pub fn connect_within(listener: SocketAddr, client: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
+    connect_noting(listener, &mut { client }, timeout)
+}
+
+/// Sets `client` to the address that was bound, also if the handshake fails.
+pub(super) fn connect_noting(
+    listener: SocketAddr,
+    client: &mut SocketAddr,
+    timeout: Duration,
+) -> io::Result<TcpStream> {
     let socket = Socket::new(Domain::for_address(listener), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     socket.set_linger(Some(Duration::ZERO))?;
     socket.set_tcp_nodelay(true)?;
-    socket.bind(&client.into())?;
+    socket.bind(&(*client).into())?;
+    *client = socket.local_addr()?.as_socket().unwrap_or(*client);
     socket.connect_timeout(&listener.into(), timeout)?;
     let stream = TcpStream::from(socket);
     stream.set_read_timeout(Some(timeout))?;
