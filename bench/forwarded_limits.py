@@ -16,7 +16,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
 
-from forwarding import MachineClock
+from forwarding import ProcessClock
 from harness.balancers import GUIDEWAY, VIP, Cluster, resource
 from harness.processes import BUILD, load, load_argv, wait_tcp
 from harness.topology import ADDRESS, ECHO_PORT, NODES, Topology
@@ -44,9 +44,9 @@ def set_scope(cluster: Cluster, scope: str) -> None:
     time.sleep(SETTLE_S / 2)
 
 
-def turn(address: str, seconds: float) -> tuple[float, int]:
-    """The machine's µs per connection, and the number of connections."""
-    clock = MachineClock()
+def turn(topology: Topology, address: str, seconds: float) -> tuple[float, int]:
+    """The µs of CPU per connection, and the number of connections."""
+    clock = ProcessClock(topology)
     result = load("crr", dst=f"{address}:{ECHO_PORT}", secs=seconds, warm=0, src_ips=0, conc=32)
     if result.get("failed") or not result["ok"]:
         raise RuntimeError(f"connections to {address} failed: {result}")
@@ -63,10 +63,10 @@ def measure(topology: Topology, binary: str, rounds: int, seconds: float) -> dic
     connections = 0
     for number in range(rounds):
         topology.renumber(number + 1)
-        direct, _ = turn(ADDRESS["endpoint"], seconds)
+        direct, _ = turn(topology, ADDRESS["endpoint"], seconds)
         for scope in random.sample(SCOPES, len(SCOPES)):
             set_scope(cluster, scope)
-            cost, count = turn(VIP["NAT"], seconds)
+            cost, count = turn(topology, VIP["NAT"], seconds)
             added[scope].append(cost - direct)
             connections += count
     if (records := cluster.replicas()) < 0.99 * 2 * connections:

@@ -8,6 +8,7 @@ README.md has the method.
 import argparse
 import json
 import os
+import resource
 import shutil
 import signal
 import statistics
@@ -36,8 +37,6 @@ SETTLE_S = 0.4
 GUIDEWAY_TEARDOWN_S = 6.5
 TEARDOWN_S = 0.1
 IDLE_NODE_S = 10
-# More than this many busy cores without load means that something else is running.
-NOISY_CORES = 0.25
 
 
 @dataclass(frozen=True)
@@ -93,31 +92,35 @@ GOALS = [
 ]
 
 
-class MachineClock:
-    """The busy time of all cores, derived from idle time: a tickless kernel measures that, and samples the rest."""
+class ProcessClock:
+    """The CPU time of the servers and of ended clients, which on veth includes the kernel's work on their packets."""
 
-    def __init__(self) -> None:
-        self.began, self.unused = time.monotonic(), self.read()[1]
+    def __init__(self, topology: Topology) -> None:
+        self.pids = [pid for run in topology.runs for pid in run.pids()]
+        self.began, self.used = time.monotonic(), self.read()
 
-    @staticmethod
-    def read() -> tuple[int, float]:
-        """The number of cores, and the sum of their idle, iowait and steal time."""
-        total, *cores = (line.split() for line in Path("/proc/stat").read_text().splitlines() if line.startswith("cpu"))
-        return len(cores), sum(int(total[column]) for column in (4, 5, 8)) / os.sysconf("SC_CLK_TCK")
+    def read(self) -> float:
+        clients = resource.getrusage(resource.RUSAGE_CHILDREN)
+        return clients.ru_utime + clients.ru_stime + sum(time.clock_gettime(~pid << 3 | 2) for pid in self.pids)
 
     def elapsed(self) -> tuple[float, float]:
-        """Wall time and busy time so far."""
-        wall, (cores, unused) = time.monotonic() - self.began, self.read()
-        return wall, wall * cores - (unused - self.unused)
+        """Wall time and CPU time so far."""
+        return time.monotonic() - self.began, self.read() - self.used
 
 
-def sample(figure: Figure, path: str, seconds: float, cluster: Cluster | None) -> Json:
+def pin(pid: int) -> None:
+    """Client and endpoint share one core, since wake-ups across cores vary more than the balancers differ."""
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        os.sched_setaffinity(int(thread.name), {min(os.sched_getaffinity(0))})
+
+
+def sample(figure: Figure, path: str, seconds: float, topology: Topology, cluster: Cluster | None) -> Json:
     """Loads one path, and waits until it has finished with the connections."""
     replicating = cluster if path in VIP and figure.command == "crr" else None
     replicas = replicating.replicas() if replicating else 0
     handing_over = cluster if path == "handover" and figure.command == "rr" else None
     handovers = handing_over.handovers() if handing_over else 0
-    clock, processes = MachineClock(), cluster.cpu_seconds() if cluster else []
+    clock, processes = ProcessClock(topology), cluster.cpu_seconds() if cluster else []
     destination = f"{PATHS[path]}:{SNI_PORT if path in SNI_PATHS else figure.port}"
     by_name = {"sni": SERVER_NAME, "settle": SETTLE_S} if path in SNI_PATHS else {}
     result = load(figure.command, dst=destination, secs=seconds, warm=0, src_ips=0, **figure.options, **by_name)
@@ -145,13 +148,13 @@ def measure(name: str, options: argparse.Namespace, topology: Topology, cluster:
     for number in range(options.runs * figure.repeats):
         if name == "connection":
             topology.renumber(number + 1)
-        clock = MachineClock()
+        clock = ProcessClock(topology)
         time.sleep(figure.idle_s)
         wall, busy = clock.elapsed()
         idle.append(busy / wall)
         first = number % len(paths)
         for path in paths[first:] + paths[:first]:
-            run = sample(figure, path, options.secs, cluster)
+            run = sample(figure, path, options.secs, topology, cluster)
             runs[path].append(run)
             progress = f"count={run['count']} busy_s={run['busy_s']:.2f} wall_s={run['wall_s']:.2f}"
             print(f"forwarding {name} round {number + 1} {path}: {progress}", file=sys.stderr)
@@ -175,7 +178,7 @@ def benchmark(options: argparse.Namespace, topology: Topology) -> Json:
     """Starts the servers, checks that every path relays data unchanged, and measures."""
     echo = f"0.0.0.0:{ECHO_PORT}"
     backend = load_argv("backend", echo=echo, udp=echo, source=f"0.0.0.0:{SOURCE_PORT}")
-    topology.start("endpoint", "endpoint", backend)
+    endpoint = topology.start("endpoint", "endpoint", backend)
     wait_tcp(f"{PATHS['direct']}:{ECHO_PORT}")
     if "haproxy" in options.paths:
         balancers.start_haproxy(topology)
@@ -193,6 +196,8 @@ def benchmark(options: argparse.Namespace, topology: Topology) -> Json:
         check = load("check-tcp", dst=f"{PATHS[path]}:{ECHO_PORT}")
         if not check["ok"]:
             raise RuntimeError(f"{path} failed its correctness check: {'; '.join(check['errors'])}")
+    pin(endpoint.pid)
+    pin(os.getpid())
     idle = idle_node(cluster) if cluster else None
     figures = {name: measure(name, options, topology, cluster) for name in options.figures}
     return {"environment": report.environment(), "figures": figures, "idle_node": idle}
@@ -214,7 +219,7 @@ def markdown(results: Json) -> Iterator[str]:
     paths = [path for path in next(iter(figures.values()))["runs"] if path != "direct"]
     yield "## Kernel forwarding\n"
     yield f"{machine['time']}: {machine['cpu']}, {machine['cores']} cores, Linux {machine['kernel']}\n"
-    yield f"| machine CPU, median (min..max) | {' | '.join(['direct', *(f'added by {path}' for path in paths)])} |"
+    yield f"| CPU, median (min..max) | {' | '.join(['direct', *(f'added by {path}' for path in paths)])} |"
     yield "|---|---|" + "---|" * len(paths)
     for name, figure in figures.items():
         cells = [report.cell(figure["runs"][path], "added") if path in figure["runs"] else "-" for path in paths]
@@ -232,9 +237,7 @@ def markdown(results: Json) -> Iterator[str]:
     if results["idle_node"] is not None:
         yield f"\nAn idle node took {results['idle_node'] * 100:.1f} % of a core (goal 1 %)."
     idle = max(figure["idle_cores"] for figure in figures.values())
-    yield f"\nWithout load up to {idle:.2f} cores were busy, which is subtracted."
-    if idle > NOISY_CORES:
-        yield "The machine was not idle, so these figures are unreliable."
+    yield f"\nWithout load the processes took up to {idle:.2f} cores, which is subtracted."
 
 
 def parse_arguments() -> argparse.Namespace:

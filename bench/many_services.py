@@ -27,7 +27,9 @@ HOSTS, SERVERS = 100, 10
 CHECK_INTERVAL = "10s"
 # For a change to reach every node, and for its tables to become active.
 SETTLE_SECONDS = 2
-REPEATS = 3
+# For the first probes and the snapshot to end, and for the nodes to return free memory.
+QUIET_SECONDS = 35
+REPEATS = 5
 
 
 def servers(service: int) -> list[str]:
@@ -120,10 +122,13 @@ class AutoCluster(Cluster):
 
 def guideway(topology: Topology, binary: str, services: int, seconds: float) -> Json:
     cluster = AutoCluster(topology, binary)
+    # The first forwarded route loads the BPF program, which costs the same with any number.
+    cluster.cli("apply", "-f", "-", text=json.dumps(exposed(0)))
+    wait_tcp(f"{VIP}:{FIRST_PORT}")
     file = "\n---\n".join(json.dumps(exposed(service)) for service in range(services))
     load = cluster.cost(lambda: cluster.cli("apply", "-f", "-", text=file), [0.0] * len(NODES))
     wait_tcp(f"{VIP}:{FIRST_PORT + services - 1}")
-    time.sleep(seconds)
+    time.sleep(QUIET_SECONDS)
     idle = idle_shares(cluster.pids, seconds)
     memory = max(map(memory_mib, cluster.pids))
     rounds = [cluster.changes(services + repeat, idle) for repeat in range(REPEATS)]

@@ -54,6 +54,7 @@ class Topology:
 
     def __init__(self, stack: ExitStack, directory: Path) -> None:
         self.stack, self.directory = stack, directory
+        self.runs: list[Run] = []
         builder = [*BUILDER, *(f"{host}={ADDRESS[host]}/16" for host in HOSTS)]
         # Its own session keeps a Ctrl-C from it. It removes the hosts when its input ends.
         process = stack.enter_context(
@@ -88,7 +89,9 @@ class Topology:
     def start(self, host: str, name: str, argv: list[str]) -> Run:
         """Starts a server on a host, with its output in NAME.log."""
         inside = ["ip", "netns", "exec", self.namespace(host), *argv]
-        return self.stack.enter_context(Run(inside, self.directory / f"{name}.log"))
+        run = self.stack.enter_context(Run(inside, self.directory / f"{name}.log"))
+        self.runs.append(run)
+        return run
 
     def segment_frames(self, enabled: bool) -> None:
         """Has the switch cut GSO packets into frames of 1 500 bytes, which the hosts join again by GRO."""
