@@ -62,11 +62,17 @@ pub fn page() -> String {
     );
     for kind in Kind::all() {
         let title = format!("{} ({})", kind.info().name, kind.info().api_version());
-        page += &section(
+        let text = section(
             &title,
             groups(kind),
             fields(kind).into_iter().filter(|field| !is_metadata(field)),
         );
+        let is_known = |row: &&str| row.starts_with("| `spec.healthCheck.") && page.contains(row);
+        let (known, own): (Vec<&str>, Vec<&str>) = text.split_inclusive('\n').partition(is_known);
+        page += &own.concat();
+        if !known.is_empty() {
+            page += "\n`spec.healthCheck` has the fields of a Backend's.\n";
+        }
         page += &inherited_settings(kind);
     }
     page
