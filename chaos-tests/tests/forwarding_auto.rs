@@ -158,6 +158,25 @@ pub(crate) fn expose_prints_the_mode_in_force(site: &mut Site) {
     }
 }
 
+/// There are more of them than a node probes in one round, and their probes come first.
+pub(crate) fn switched_off_endpoints_keep_no_other_route_proxied(site: &mut Site) {
+    let (off, port) = (site.lab.v4(ENDPOINTS[0]), site.ports());
+    site.lab.must(
+        ENDPOINTS[0],
+        "nft 'add table ip off; add chain ip off input { type filter hook input priority 0; }; \
+         add rule ip off input tcp dport 100-999 drop'",
+    );
+    let servers = String::from_iter((100..1000).map(|port| format!(" --to {off}:{port}")));
+    let address = site.addresses[IPV4];
+    let line = format!("expose off --address {address} --port {port} --check none --no-wait{servers}");
+    site.lab.guideway(1, &line).expect("a service");
+    let route = Route::new(site, "TCP", Mode::Nat);
+    route.apply(site);
+    wait_for_mode(site, &route, Mode::Nat, "");
+    site.lab.guideway(1, "delete service off").expect("deleted");
+    site.lab.must(ENDPOINTS[0], "nft delete table ip off");
+}
+
 /// The standby nodes switch to NAT after the owner, while the next routes are added.
 pub(crate) fn survival_condition_does_not_flap(site: &mut Site) {
     let (api, routes) = (site.lab.api(1), [(); 6].map(|()| Route::new(site, "TCP", Mode::Nat)));

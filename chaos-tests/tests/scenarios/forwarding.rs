@@ -50,6 +50,7 @@ fn mode_auto() {
     .run(forwarding_quic::handover::preserved_client_address_is_handed_over)
     .run(forwarding_auto::auto_falls_back_to_the_proxy_and_says_why)
     .run(forwarding_auto::expose_prints_the_mode_in_force)
+    .run(forwarding_auto::switched_off_endpoints_keep_no_other_route_proxied)
     .run(forwarding_auto::survival_condition_does_not_flap)
     .together(
         3,
