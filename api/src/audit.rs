@@ -42,10 +42,10 @@ pub struct AuditConfig {
     pub max_bytes: u64,
     /// Number of rotated files to keep.
     pub kept_files: u32,
-    /// Queue capacity. When the queue is full, requests wait for up to [`AuditConfig::patience`].
+    /// Queue capacity. When the queue is full, requests wait for up to [`AuditConfig::timeout`].
     pub queue: usize,
     /// How long a request waits for a queue slot before it fails with 503.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// Name of the node, in every line.
     pub node: String,
 }
@@ -73,7 +73,7 @@ struct Inner {
     node: String,
     path: PathBuf,
     kept_files: u32,
-    patience: Duration,
+    timeout: Duration,
     limiter: Arc<RateLimiter>,
     quota: Arc<Quota>,
     /// `None` only during `drop`.
@@ -128,7 +128,7 @@ impl AuditLog {
             node: config.node,
             path: config.path,
             kept_files: config.kept_files,
-            patience: config.patience,
+            timeout: config.timeout,
             limiter,
             quota,
             lines: Some(lines),
@@ -192,7 +192,7 @@ impl AuditLog {
     /// Reserves a queue slot for an admin RPC on the peer port. Returns the function that writes its entry.
     ///
     /// # Errors
-    /// The queue stayed full for [`AuditConfig::patience`].
+    /// The queue stayed full for [`AuditConfig::timeout`].
     pub async fn admit_admin_request(&self) -> Result<Box<dyn FnOnce(AdminRequest) + Send>, String> {
         let slot = self.admit().await.map_err(|status| status.message().to_owned())?;
         Ok(Box::new(move |request| slot.write(Record::of_admin_request(&request))))
@@ -277,7 +277,7 @@ impl Inner {
 
     async fn reservation(&self) -> Option<mpsc::OwnedPermit<String>> {
         let lines = self.lines.clone()?;
-        tokio::time::timeout(self.patience, lines.reserve_owned())
+        tokio::time::timeout(self.timeout, lines.reserve_owned())
             .await
             .ok()?
             .ok()

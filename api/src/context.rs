@@ -63,7 +63,7 @@ impl Server {
             requests: FairShare::new(options.limits.requests),
             watches: FairShare::new(options.limits.watches),
             session_watches: FairShare::new(options.limits.session_watches),
-            computed_watches: FairShare::new(options.limits.looks),
+            computed_watches: FairShare::new(options.limits.computed_watches),
             dry_runs: FairQueue::default(),
             queues: Queues::default(),
             audit: options.audit,

@@ -59,7 +59,8 @@ pub(crate) enum RpcRequest {
         incarnation: Incarnation,
         id: LocalSessionId,
         /// Whether to measure throughput too.
-        look: Sampling,
+        #[serde(rename = "look")]
+        sampling: Sampling,
     },
     /// Closes sessions with the reason `killed`.
     Close {
@@ -86,7 +87,8 @@ pub(crate) enum RpcRequest {
         closes: Closes,
     },
     /// The user actions that the node's API has recorded.
-    Deeds,
+    #[serde(rename = "Deeds")]
+    UserEvents,
     /// Lines of its audit log.
     AuditLines(AuditQuery),
     /// Its part of a support bundle.
@@ -146,7 +148,8 @@ pub(crate) enum RpcResponse {
     /// How many connections were closed.
     RebalanceClosed(u64),
     /// The user actions that the node's API has recorded.
-    Deeds(Vec<UserEvent>),
+    #[serde(rename = "Deeds")]
+    UserEvents(Vec<UserEvent>),
     /// Lines of its audit log; `None` if it keeps none.
     AuditLines(Option<AuditPage>),
     Diagnostics(DiagnosticFiles),

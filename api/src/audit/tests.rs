@@ -14,7 +14,7 @@ fn config(path: &Path) -> AuditConfig {
         max_bytes: 600,
         kept_files: 2,
         queue: 4,
-        patience: Duration::from_millis(10),
+        timeout: Duration::from_millis(10),
         node: "one".to_owned(),
     }
 }
@@ -28,7 +28,7 @@ async fn lines_stay_ordered_across_rotation() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("audit.log");
     let mut config = config(&path);
-    config.patience = Duration::from_secs(60);
+    config.timeout = Duration::from_secs(60);
     for number in 0..40 {
         // Reopen the log, as after a restart.
         let log = AuditLog::open(config.clone()).expect("opened");
@@ -143,7 +143,7 @@ async fn a_tenant_that_fills_its_share_delays_only_its_own_writes() {
     let path = directory.path().join("audit.log");
     let config = AuditConfig {
         max_bytes: 4 << 20,
-        patience: Duration::from_secs(60),
+        timeout: Duration::from_secs(60),
         ..config(&path)
     };
     let log = AuditLog::open(config).expect("opened");

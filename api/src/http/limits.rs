@@ -32,7 +32,7 @@ pub struct Limits {
     pub session_watch_silence: Duration,
     /// Maximum pollers of computed resources; watches with the same query share one. Further queries get 429 with
     /// `Retry-After`.
-    pub looks: usize,
+    pub computed_watches: usize,
     /// Poll interval for watches of computed resources.
     pub look_interval: Duration,
     /// Timeout for requests other than watches, after which they get 504.
@@ -81,7 +81,7 @@ impl Default for Limits {
             session_watches: 64,
             session_watch_interval: Duration::from_secs(1),
             session_watch_silence: Duration::from_secs(10),
-            looks: 64,
+            computed_watches: 64,
             look_interval: Duration::from_secs(2),
             request_timeout: Duration::from_secs(60),
             head_timeout: Duration::from_secs(10),

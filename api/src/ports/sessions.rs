@@ -20,7 +20,7 @@ pub trait Sessions: Send + Sync + 'static {
     fn session_events(&self, filter: SessionFilter, after: WatchCursors) -> BoxFuture<'_, FoundEvents>;
 
     /// One session; `None` if it has ended.
-    fn session(&self, id: SessionId, look: Sampling) -> BoxFuture<'_, Result<Option<SessionDetail>, NodeSilent>>;
+    fn session(&self, id: SessionId, sampling: Sampling) -> BoxFuture<'_, Result<Option<SessionDetail>, NodeSilent>>;
 
     /// Closes sessions with the reason `killed`. When it is done, they are no longer listed.
     fn close_sessions(&self, ids: Vec<SessionId>) -> BoxFuture<'_, ClosedSessions>;

@@ -43,7 +43,7 @@ async fn audited_within(path: &Path, limits: Limits) -> (Server, Arc<MemoryClust
         max_bytes: 1 << 20,
         kept_files: 1,
         queue: 16,
-        patience: Duration::from_secs(30),
+        timeout: Duration::from_secs(30),
         node: "one".to_owned(),
     });
     let cluster = Arc::new(MemoryCluster::new());

@@ -22,7 +22,7 @@ async fn node(cluster: &Arc<MemoryCluster>, number: u64, name: &str, directory: 
         max_bytes: 1000,
         kept_files: 20,
         queue: 16,
-        patience: Duration::from_secs(30),
+        timeout: Duration::from_secs(30),
         node: name.to_owned(),
     });
     let audit = audit.expect("opened");

@@ -317,8 +317,8 @@ impl Sessions for MemoryCluster {
         async move { self.live.events(&filter, &after) }.boxed()
     }
 
-    fn session(&self, id: SessionId, look: Sampling) -> BoxFuture<'_, Result<Option<SessionDetail>, NodeSilent>> {
-        async move { self.live.session(id, look) }.boxed()
+    fn session(&self, id: SessionId, sampling: Sampling) -> BoxFuture<'_, Result<Option<SessionDetail>, NodeSilent>> {
+        async move { self.live.session(id, sampling) }.boxed()
     }
 
     fn close_sessions(&self, ids: Vec<SessionId>) -> BoxFuture<'_, ClosedSessions> {

@@ -13,7 +13,7 @@ const GUIDEWAY_API: &str = "/apis/guideway.dev/v1alpha1";
 
 async fn start() -> (Server, Client) {
     let limits = Limits {
-        looks: 2,
+        computed_watches: 2,
         look_interval: Duration::from_millis(10),
         ..Limits::default()
     };

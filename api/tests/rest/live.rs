@@ -48,7 +48,7 @@ impl LiveSessions {
         let mut rows = self.rows.lock().expect("lock");
         let local = LocalSessionId {
             protocol: Protocol::Tcp,
-            seat: 0,
+            worker: 0,
             index: u32::try_from(rows.len()).expect("a small count"),
             generation: 1,
         };
@@ -162,7 +162,7 @@ impl LiveSessions {
         }
     }
 
-    pub(crate) fn session(&self, id: SessionId, look: Sampling) -> Result<Option<SessionDetail>, NodeSilent> {
+    pub(crate) fn session(&self, id: SessionId, sampling: Sampling) -> Result<Option<SessionDetail>, NodeSilent> {
         if self.is_silent(id.node) {
             return Err(NodeSilent { node: id.node });
         }
@@ -189,7 +189,7 @@ impl LiveSessions {
             tcp: [Some(facts), None],
             place: Some(TablePosition { row: 77, generation: 3 }),
             certificate: None,
-            rates: (look == Sampling::Measure).then_some(Rates {
+            rates: (sampling == Sampling::Measure).then_some(Rates {
                 bytes: [1000, 20],
                 packets: [6, 5],
                 over: Duration::from_millis(200),

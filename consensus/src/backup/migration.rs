@@ -15,7 +15,7 @@ use crate::raft::context::{Context, blocking};
 use crate::raft::propose::{ProposeError, Proposer};
 use crate::raft::read::{self, ReadError};
 
-/// Pause between two looks at the level and the leader.
+/// Pause between two reads of the level and the leader.
 const INTERVAL: Duration = Duration::from_millis(250);
 
 /// Pause after a failed attempt.

@@ -225,14 +225,14 @@ impl Supervisor {
                 (is_sole_member(&metrics), metrics.state.is_follower(), group)
             };
             // openraft ticks five times for each heartbeat. A follower needs that only when an election comes near.
-            let patience = self.context.config.tuning.election_timeout_min / 2;
+            let timeout = self.context.config.tuning.election_timeout_min / 2;
             let silence = self.context.contact.since_append().filter(|_| follows);
-            let rest = silence.and_then(|silence| patience.checked_sub(silence));
+            let rest = silence.and_then(|silence| timeout.checked_sub(silence));
             running.raft.runtime_config().tick(!is_alone && rest.is_none());
             self.context.trust.follow_group(group);
             tokio::select! {
                 _ = stopping.wait_for(|stopping| *stopping) => return None,
-                () = tokio::time::sleep(rest.unwrap_or(patience)), if follows => {}
+                () = tokio::time::sleep(rest.unwrap_or(timeout)), if follows => {}
                 changed = watched.changed() => if changed.is_err() {
                     let ended = running.metrics().running_state.err();
                     return Some(ended.map_or_else(|| "Raft has stopped".to_owned(), |fatal| fatal.to_string()));

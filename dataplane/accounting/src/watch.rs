@@ -202,7 +202,7 @@ mod tests {
         SessionEvent::Opened(SessionRow {
             id: LocalSessionId {
                 protocol: Protocol::Tcp,
-                seat: 0,
+                worker: 0,
                 index: number,
                 generation: 0,
             },

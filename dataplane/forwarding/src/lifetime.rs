@@ -61,9 +61,9 @@ pub(crate) struct FlowSettings {
 pub(crate) struct Situation {
     pub(crate) now: i64,
     pub(crate) is_carrier: bool,
-    pub(crate) is_table_crowded: bool,
+    pub(crate) is_table_nearly_full: bool,
     /// Whether the listener's share of the half-open budget is nearly full.
-    pub(crate) are_half_open_crowded: bool,
+    pub(crate) is_half_open_budget_low: bool,
     pub(crate) is_under_pressure: bool,
 }
 
@@ -136,8 +136,8 @@ pub(crate) fn duration(flow: &Flow, reason: Reason) -> Option<Duration> {
 
 /// When the mapping of a flow that was `closed` at that time is removed. During an outage, data and FINs are retransmitted at intervals
 /// that double.
-pub(crate) fn end_of_linger(flow: &Flow, closed: i64, is_table_crowded: bool) -> i64 {
-    let linger = match (is_table_crowded, is_half_closed(flow)) {
+pub(crate) fn end_of_linger(flow: &Flow, closed: i64, is_table_nearly_full: bool) -> i64 {
+    let linger = match (is_table_nearly_full, is_half_closed(flow)) {
         (true, _) => UNDER_PRESSURE,
         (false, _) if flow.has(flag::ABORTED) && flow.mapping.is_leased() => LONGEST_LINGER,
         (false, true) => HALF_CLOSED_LINGER,
@@ -157,12 +157,12 @@ pub(crate) fn judge(flow: &Flow, terms: &FlowSettings, situation: &Situation) ->
     };
     if flow.has(flag::CLOSED) {
         return until(
-            end_of_linger(flow, flow.seen, situation.is_table_crowded),
+            end_of_linger(flow, flow.seen, situation.is_table_nearly_full),
             Verdict::Forget,
         );
     }
     let is_half_closed = is_half_closed(flow);
-    let makes_room = situation.are_half_open_crowded && !flow.is_assured() && !flow.is_affinity_entry();
+    let makes_room = situation.is_half_open_budget_low && !flow.is_assured() && !flow.is_affinity_entry();
     let silence = silence(flow, terms, situation, makes_room);
     if !situation.is_carrier || flow.is_affinity_entry() {
         let margin = match (flow.has(flag::HALF_OPEN) || !flow.is_tcp(), flow.is_affinity_entry()) {
@@ -211,7 +211,7 @@ fn silence(flow: &Flow, terms: &FlowSettings, situation: &Situation, makes_room:
         true if makes_room => UNDER_PRESSURE,
         // After a takeover, the handshake may have finished on the lost node.
         true if flow.term == 0 && !flow.has_cookie_flag(cookie::SPLICED) => HALF_OPEN,
-        _ if flow.is_affinity_entry() && situation.is_table_crowded => terms.idle.min(AFFINITY_UNDER_PRESSURE),
+        _ if flow.is_affinity_entry() && situation.is_table_nearly_full => terms.idle.min(AFFINITY_UNDER_PRESSURE),
         _ if is_half_closed(flow) => LINGER.min(terms.idle),
         _ if makes_room && !flow.is_tcp() => UNDER_PRESSURE.min(idle),
         _ if situation.is_under_pressure && terms.follows_table => UNDER_PRESSURE.min(idle),

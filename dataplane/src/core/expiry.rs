@@ -112,8 +112,8 @@ impl Timeouts {
         let due = match moments.asked {
             Some(asked) => (asked.after(timeout), Expiry::FirstByte),
             None => {
-                let look = Micros(now.0.saturating_add(1)).max(now.after(timeout));
-                (look, Expiry::Later(look))
+                let next = Micros(now.0.saturating_add(1)).max(now.after(timeout));
+                (next, Expiry::Later(next))
             }
         };
         Some(due)

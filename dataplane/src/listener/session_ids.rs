@@ -30,7 +30,7 @@ pub(crate) fn version(out: ProxyOut) -> Version {
 pub(crate) fn local_id(protocol: Protocol, worker_index: usize, key: Key) -> LocalSessionId {
     LocalSessionId {
         protocol,
-        seat: u16::try_from(worker_index).unwrap_or(u16::MAX),
+        worker: u16::try_from(worker_index).unwrap_or(u16::MAX),
         index: key.index,
         generation: key.generation,
     }

@@ -260,7 +260,7 @@ fn large_node_has_sixteen_sockets_for_a_port_and_uses_all_its_workers() {
             open.push(client);
         }
         let rows = bed.plane.sessions(|_| true).found;
-        match std::collections::BTreeSet::from_iter(rows.iter().map(|row| row.id.seat)).len() {
+        match std::collections::BTreeSet::from_iter(rows.iter().map(|row| row.id.worker)).len() {
             20 => Ok(()),
             other => Err(other),
         }

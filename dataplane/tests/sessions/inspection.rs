@@ -168,7 +168,7 @@ fn closed_session_reports_given_reason() {
             stream.write_all(b"x").expect("write");
             read_exactly(&stream, 1);
             let row = expect(&watched.bed, "the session", |row| row.bytes == [1, 1]);
-            let elsewhere = LocalSessionId { seat: 99, ..row.id };
+            let elsewhere = LocalSessionId { worker: 99, ..row.id };
             assert_eq!(watched.bed.plane.close_sessions(&[elsewhere], reason).found, 0);
             assert_eq!(watched.bed.plane.session(elsewhere).found, None);
             let answer = watched.bed.plane.close_sessions(&[row.id, elsewhere], reason);

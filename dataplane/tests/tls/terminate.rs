@@ -427,7 +427,7 @@ fn connections_are_spread_evenly_over_the_workers() {
                 }
             }
             let rows = bed.bed.plane.sessions(|_| true).found;
-            let on_first = rows.iter().filter(|row| row.id.seat == 0).count();
+            let on_first = rows.iter().filter(|row| row.id.worker == 0).count();
             assert_eq!((on_first, rows.len()), (pairs, 2 * pairs));
         }
     }

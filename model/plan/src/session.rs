@@ -47,7 +47,8 @@ pub struct LocalSessionId {
     /// The transport protocol.
     pub protocol: Protocol,
     /// The worker index.
-    pub seat: u16,
+    #[serde(rename = "seat")] // Released nodes read this name.
+    pub worker: u16,
     /// The slot in the worker's session table.
     pub index: u32,
     /// Distinguishes successive sessions in the same slot.
@@ -62,14 +63,16 @@ impl LocalSessionId {
     /// The worker index of sessions that the kernel forwards in this mode; 0 for [`ForwardingMode::Proxy`].
     pub fn worker_of(mode: ForwardingMode) -> u16 {
         let mut reserved = LocalSessionId::FORWARDED.into_iter();
-        reserved.find(|(_, other)| *other == mode).map_or(0, |(seat, _)| seat)
+        reserved
+            .find(|(_, other)| *other == mode)
+            .map_or(0, |(worker, _)| worker)
     }
 
     /// The forwarding mode in which the session began; [`SessionRow::forwarding`] has the current one.
     pub fn forwarding(&self) -> ForwardingMode {
         let mut reserved = LocalSessionId::FORWARDED.into_iter();
         reserved
-            .find(|(seat, _)| *seat == self.seat)
+            .find(|(worker, _)| *worker == self.worker)
             .map_or(ForwardingMode::Proxy, |(_, mode)| mode)
     }
 
@@ -234,14 +237,14 @@ impl fmt::Display for SessionId {
             Protocol::Udp => 'u',
         };
         let LocalSessionId {
-            seat,
+            worker,
             index,
             generation,
             ..
         } = self.local;
         write!(
             f,
-            "{}-{:x}-{protocol}{seat:x}-{index:x}-{generation:x}",
+            "{}-{:x}-{protocol}{worker:x}-{index:x}-{generation:x}",
             self.node, self.incarnation.0
         )
     }
@@ -307,12 +310,12 @@ impl FromStr for SessionId {
 
     fn from_str(name: &str) -> Result<SessionId, NoSessionName> {
         let parts: Vec<&str> = name.split('-').collect();
-        let [node, incarnation, seat, index, generation] = parts.as_slice() else {
+        let [node, incarnation, worker, index, generation] = parts.as_slice() else {
             return Err(NoSessionName);
         };
-        let (protocol, seat) = match seat.split_at_checked(1) {
-            Some(("t", seat)) => (Protocol::Tcp, seat),
-            Some(("u", seat)) => (Protocol::Udp, seat),
+        let (protocol, worker) = match worker.split_at_checked(1) {
+            Some(("t", worker)) => (Protocol::Tcp, worker),
+            Some(("u", worker)) => (Protocol::Udp, worker),
             _ => return Err(NoSessionName),
         };
         let long = |digits: &str, radix| u64::from_str_radix(digits, radix).map_err(|_| NoSessionName);
@@ -322,7 +325,7 @@ impl FromStr for SessionId {
             incarnation: Incarnation(long(incarnation, 16)?),
             local: LocalSessionId {
                 protocol,
-                seat: u16::from_str_radix(seat, 16).map_err(|_| NoSessionName)?,
+                worker: u16::from_str_radix(worker, 16).map_err(|_| NoSessionName)?,
                 index: short(index)?,
                 generation: short(generation)?,
             },
@@ -346,7 +349,7 @@ mod tests {
                 incarnation: Incarnation(255),
                 local: LocalSessionId {
                     protocol,
-                    seat: 1,
+                    worker: 1,
                     index: 42,
                     generation: 7,
                 },

@@ -189,8 +189,8 @@ impl Switchover<'_> {
         .await
     }
 
-    async fn until<T>(&self, look: impl Fn(WriterStatus) -> Progress<T>) -> Result<T, WaitError> {
-        let poll = || async { Ok(look(self.backend().await?.unwrap_or_default().1)) };
+    async fn until<T>(&self, progress: impl Fn(WriterStatus) -> Progress<T>) -> Result<T, WaitError> {
+        let poll = || async { Ok(progress(self.backend().await?.unwrap_or_default().1)) };
         wait::until_every(POLL_INTERVAL, Some(self.args.timeout), poll).await
     }
 

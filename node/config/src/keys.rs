@@ -141,7 +141,7 @@ pub(crate) const AUDIT_QUEUE: Key = Key {
         after audit.patience.",
 };
 
-pub(crate) const AUDIT_PATIENCE: Key = Key {
+pub(crate) const AUDIT_TIMEOUT: Key = Key {
     name: "audit.patience",
     default: Some("\"5s\""),
     rule: "a duration such as \"500ms\" or \"5s\", from 1ms to 1m",
@@ -489,7 +489,7 @@ pub const ALL: &[&Key] = &[
     &AUDIT_MAX_BYTES,
     &AUDIT_KEPT_FILES,
     &AUDIT_QUEUE,
-    &AUDIT_PATIENCE,
+    &AUDIT_TIMEOUT,
     &AUDIT_SYSLOG,
     &SYSLOG_FACILITY,
     &SYSLOG_QUEUE,

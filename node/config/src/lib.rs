@@ -203,7 +203,7 @@ pub struct Audit {
     /// Maximum queued records.
     pub queue: u32,
     /// How long an API write waits for room in the queue.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// The collector that gets every line too.
     pub syslog: Option<SyslogCollector>,
 }
@@ -475,14 +475,14 @@ fn read_audit(reader: &mut Reader<'_>) -> Option<Audit> {
     let max_bytes = reader.read(&keys::AUDIT_MAX_BYTES, value::log_bytes);
     let kept_files = reader.read(&keys::AUDIT_KEPT_FILES, value::log_files);
     let queue = reader.read(&keys::AUDIT_QUEUE, value::queue_length);
-    let patience = reader.read(&keys::AUDIT_PATIENCE, value::audit_timeout);
+    let timeout = reader.read(&keys::AUDIT_TIMEOUT, value::audit_timeout);
     let syslog = reader.read(&keys::AUDIT_SYSLOG, syslog::collector);
     Some(Audit {
         target: target?,
         max_bytes: max_bytes?,
         kept_files: kept_files?,
         queue: queue?,
-        patience: patience?,
+        timeout: timeout?,
         syslog: syslog?,
     })
 }

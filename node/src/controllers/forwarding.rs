@@ -28,7 +28,7 @@ use crate::data_path::forwarding::Forwarding;
 use crate::system::old_processes;
 use crate::system::timers::aligned_interval;
 
-/// The shortest time between two looks at the state, which may change thousands of times a second.
+/// The shortest time between two reads of the state, which may change thousands of times a second.
 const STATE_INTERVAL: Duration = Duration::from_millis(100);
 /// While forwarding is in use: how often the proxy's ports and flows, and the results of probes, are read.
 const REFRESH: Duration = Duration::from_secs(1);

@@ -308,8 +308,8 @@ impl UserEvents for ConsensusCluster {
 
     fn user_events(&self) -> BoxFuture<'_, FoundUserEvents> {
         async move {
-            let results = self.rpc.call_all(&RpcRequest::Deeds, |response| match response {
-                RpcResponse::Deeds(user_events) => Some(user_events),
+            let results = self.rpc.call_all(&RpcRequest::UserEvents, |response| match response {
+                RpcResponse::UserEvents(user_events) => Some(user_events),
                 _ => None,
             });
             let results = results.await;

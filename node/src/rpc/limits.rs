@@ -56,7 +56,7 @@ mod tests {
             index: 0,
             routes: Vec::new(),
         });
-        let held = [rollout, RpcRequest::Deeds]
+        let held = [rollout, RpcRequest::UserEvents]
             .map(|request| Vec::from_iter(std::iter::from_fn(|| limits.acquire(&request).now_or_never().flatten())));
         assert_eq!(held.each_ref().map(Vec::len), [MAX_ROLLOUTS, MAX_QUERIES]);
         for request in [

@@ -83,7 +83,7 @@ impl RpcServer {
             };
             let bytes = match request {
                 Ok(RpcRequest::Trace(query)) => trace::respond(server.data_path(), query).await.as_ref().map(encode),
-                Ok(RpcRequest::Deeds) => Some(encode(&RpcResponse::Deeds(server.user_events.kept()))),
+                Ok(RpcRequest::UserEvents) => Some(encode(&RpcResponse::UserEvents(server.user_events.kept()))),
                 Ok(RpcRequest::AddressFaults) => server
                     .data_path()
                     .map(|path| encode(&RpcResponse::AddressFaults(path.offer()))),
@@ -184,7 +184,7 @@ impl RpcServer {
             RpcRequest::RebalanceCount(route) => {
                 rebalance::count(data_path, data_plane, &route).map(RpcResponse::RebalanceCount)
             }
-            RpcRequest::Deeds => Some(RpcResponse::Deeds(self.user_events.kept())),
+            RpcRequest::UserEvents => Some(RpcResponse::UserEvents(self.user_events.kept())),
             // Handled earlier, without the data plane.
             RpcRequest::RebalanceClose { .. }
             | RpcRequest::Trace(_)

@@ -32,7 +32,7 @@ use crate::resources::types::field_names;
 use crate::resources::types::server::DrainOptions;
 
 const MAX_WAIT: Duration = Duration::from_secs(3600);
-/// The pause before a write is tried again during an election, and the shortest between two looks at the state.
+/// The pause before a write is tried again during an election, and the shortest between two reads of the state.
 const PAUSE: Duration = Duration::from_millis(100);
 /// The Drains of one namespace's servers. They outlive a server that is renamed, so the number of servers does not bound them.
 const MAX_DRAINS: usize = 1000;

@@ -69,8 +69,8 @@ struct Share {
     usage: Usage,
     next_usage: Usage,
     pressure: Pressure,
-    is_crowded: bool,
-    /// Whether this sweep has freed a half-open flow that timed out while the listener was crowded.
+    is_nearly_full: bool,
+    /// Whether this sweep has freed a half-open flow that timed out while the listener was nearly full.
     has_expired_early: bool,
     /// Whether the program has reported a shortage since the last sweep.
     is_sampled: bool,
@@ -102,7 +102,7 @@ impl Floods {
             && let Some(share) = self.listeners.get_mut(&tracked.listener)
         {
             share.short_lived += i64::from(age < SHORT_LIFE);
-            share.has_expired_early |= age >= SHORT_LIFE && share.is_crowded;
+            share.has_expired_early |= age >= SHORT_LIFE && share.is_nearly_full;
         }
     }
 
@@ -118,7 +118,7 @@ impl Floods {
     /// Whether a listener has nearly used up its half-open flows, and whether it is under pressure.
     pub(super) fn state(&self, listener: u32) -> (bool, bool) {
         let share = self.listeners.get(&listener);
-        share.map_or((false, false), |share| (share.is_crowded, share.pressure.is_on()))
+        share.map_or((false, false), |share| (share.is_nearly_full, share.pressure.is_on()))
     }
 
     pub(super) fn sample(&mut self, listener: u32, source: IpAddr) {
@@ -213,9 +213,9 @@ impl Floods {
         for (index, (id, share)) in self.listeners.iter_mut().enumerate() {
             let (half_open, room, taken) = (share.in_use(FOR_HALF_OPEN), &rooms[FOR_HALF_OPEN], share.usage.taken);
             let limit = share.most_half_open.min(half_open + room.own[index] + room.spare);
-            let is_crowded = share.pressure.is_on() || half_open * 4 > limit * 3;
-            self.needs_full_sweep |= is_crowded && !share.is_crowded;
-            share.is_crowded = is_crowded;
+            let is_nearly_full = share.pressure.is_on() || half_open * 4 > limit * 3;
+            self.needs_full_sweep |= is_nearly_full && !share.is_nearly_full;
+            share.is_nearly_full = is_nearly_full;
             let allowance = Allowance {
                 own: [FOR_SLOTS, FOR_HALF_OPEN].map(|budget| taken[budget] + rooms[budget].own[index]),
                 most: [i64::MAX, taken[FOR_HALF_OPEN] + share.most_half_open - half_open],

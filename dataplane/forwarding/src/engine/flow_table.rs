@@ -40,7 +40,7 @@ pub(crate) struct FlowTable {
     occupied: u32,
     needs_full_sweep: bool,
     /// Whether the table is nearly full.
-    is_crowded: bool,
+    is_nearly_full: bool,
     /// The endpoints that have stopped answering probes.
     pub(super) lost_endpoints: BTreeSet<SocketAddr>,
     idle_closes: idle_close::IdleCloses,
@@ -62,7 +62,7 @@ impl FlowTable {
             carried: 0,
             occupied: 0,
             needs_full_sweep: true,
-            is_crowded: false,
+            is_nearly_full: false,
             lost_endpoints: BTreeSet::new(),
             idle_closes: idle_close::IdleCloses::default(),
             orphans: orphans::Orphans::default(),

@@ -211,7 +211,7 @@ fn connection() -> Connection {
         is_answered: true,
         id: LocalSessionId {
             protocol: Protocol::Tcp,
-            seat: 1,
+            worker: 1,
             index: 2,
             generation: 3,
         },

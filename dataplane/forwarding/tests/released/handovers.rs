@@ -56,7 +56,7 @@ fn released_labels_are_inherited() {
     node.forwarder.activate();
     let id = LocalSessionId {
         protocol: Protocol::Tcp,
-        seat: 1,
+        worker: 1,
         index: 2,
         generation: 3,
     };

@@ -86,14 +86,14 @@ impl DataPlane {
             return Answer { found, silent: 0 };
         }
         let mut found = None;
-        let query = (usize::from(id.seat), Query::Detail(id));
+        let query = (usize::from(id.worker), Query::Detail(id));
         let silent = inspect::query_workers(&self.shared, vec![query], |chunk| {
             if let Chunk::Detail(detail) = chunk {
                 found = Some(*detail);
             }
         });
         // An unknown worker index means no such session, not a timeout.
-        let exists = usize::from(id.seat) < self.shared.workers.len();
+        let exists = usize::from(id.worker) < self.shared.workers.len();
         Answer {
             found: found.or_else(|| self.external()?.detail(id)),
             silent: if exists { silent } else { 0 },
@@ -140,7 +140,7 @@ impl DataPlane {
         let mut by_worker: BTreeMap<usize, Vec<Session>> = BTreeMap::new();
         for session in sessions {
             by_worker
-                .entry(usize::from(id(session).seat))
+                .entry(usize::from(id(session).worker))
                 .or_default()
                 .push(*session);
         }

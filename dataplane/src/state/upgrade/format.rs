@@ -38,7 +38,8 @@ pub(crate) enum Payload {
 /// another `received` or `length`, so an earlier copy with the same ID is still valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct BufferId {
-    pub(crate) seat: usize,
+    #[serde(rename = "seat")] // Released processes read this name.
+    pub(crate) worker: usize,
     pub(crate) key: (u32, u32),
     pub(crate) half: usize,
     pub(crate) received: u64,

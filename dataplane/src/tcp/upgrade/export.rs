@@ -132,7 +132,7 @@ impl Record {
             return None;
         };
         let id = BufferId {
-            seat: worker_index,
+            worker: worker_index,
             key: (key.index, key.generation),
             half: from.index(),
             received: self.stats.bytes[from.index()],

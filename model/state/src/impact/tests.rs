@@ -57,7 +57,7 @@ fn sessions(plan: &Plan, listener: &str) -> Vec<SessionRow> {
         SessionRow {
             id: LocalSessionId {
                 protocol: socket.protocol,
-                seat: 0,
+                worker: 0,
                 index: port.into(),
                 generation: 0,
             },

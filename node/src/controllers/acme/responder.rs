@@ -29,7 +29,7 @@ use super::ports::{self, Ports};
 use crate::data_path::{ChallengeState, ChallengeStates, DataPath};
 use crate::system::host_services::HostServices;
 
-/// The least time between two looks at the state. While a challenge is pending, failed binds are retried this often.
+/// The least time between two reads of the state. While a challenge is pending, failed binds are retried this often.
 const INTERVAL: Duration = Duration::from_millis(200);
 /// Connections that are answered at once. A further one replaces the oldest, so that idle ones cannot block validation.
 const MAX_CONNECTIONS: usize = 256;

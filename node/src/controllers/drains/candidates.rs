@@ -70,7 +70,7 @@ pub(super) mod tests {
             process: None,
             id: LocalSessionId {
                 protocol: Protocol::Tcp,
-                seat: 0,
+                worker: 0,
                 index,
                 generation: 1,
             },

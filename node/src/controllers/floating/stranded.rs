@@ -21,17 +21,17 @@ use tokio::sync::watch;
 
 use crate::data_path::DataPath;
 
-/// When to look again for connections that were accepted while the address was leaving.
-const SECOND_LOOK: Duration = Duration::from_millis(500);
+/// When to check again for connections that were accepted while the address was leaving.
+const RECHECK: Duration = Duration::from_millis(500);
 
-/// How often to look whether an address still has connections. It is released after this many looks without one, by when the kernel has
+/// How often to check whether an address still has connections. It is released after this many checks without one, by when the kernel has
 /// sent what the last had buffered.
-const RETAINED_LOOK: Duration = Duration::from_secs(5);
-const EMPTY_LOOKS: u8 = 3;
+const RETAINED_INTERVAL: Duration = Duration::from_secs(5);
+const EMPTY_CHECKS: u8 = 3;
 
 pub(super) async fn reset(node: NodeId, data_path: DataPath, mut views: watch::Receiver<View>) {
-    let (mut known, mut lost, mut look_until) = (BTreeSet::new(), BTreeSet::new(), None);
-    let (mut probed, mut empty_looks, mut next_retained_look) = (BTreeSet::new(), BTreeMap::new(), Instant::now());
+    let (mut known, mut lost, mut close_until) = (BTreeSet::new(), BTreeSet::new(), None);
+    let (mut probed, mut empty_checks, mut next_retained_check) = (BTreeSet::new(), BTreeMap::new(), Instant::now());
     let mut probe_until = None;
     loop {
         let state = data_path.state();
@@ -41,7 +41,7 @@ pub(super) async fn reset(node: NodeId, data_path: DataPath, mut views: watch::R
         let newly_lost = without_second_chance(&data_path, &view, &stranded - &known).await;
         let failed_over = &failed_over(&view, &stranded) - &lost;
         if !failed_over.is_subset(&probed) {
-            probe_until = Some(Instant::now() + SECOND_LOOK);
+            probe_until = Some(Instant::now() + RECHECK);
         }
         if let Some(until) = probe_until {
             probe_until = (Instant::now() < until).then_some(until);
@@ -49,21 +49,21 @@ pub(super) async fn reset(node: NodeId, data_path: DataPath, mut views: watch::R
         }
         probed = failed_over;
         if !newly_lost.is_empty() {
-            look_until = Some(Instant::now() + SECOND_LOOK);
+            close_until = Some(Instant::now() + RECHECK);
         }
         lost = &(&lost & &stranded) | &newly_lost;
         known = stranded;
-        if let Some(until) = look_until {
-            look_until = (Instant::now() < until).then_some(until);
+        if let Some(until) = close_until {
+            close_until = (Instant::now() < until).then_some(until);
             close_connections(&data_path, lost.clone()).await;
         }
-        if Instant::now() >= next_retained_look {
-            empty_looks = release_unused(&data_path, empty_looks).await;
-            next_retained_look = Instant::now() + RETAINED_LOOK;
+        if Instant::now() >= next_retained_check {
+            empty_checks = release_unused(&data_path, empty_checks).await;
+            next_retained_check = Instant::now() + RETAINED_INTERVAL;
         }
         tokio::select! {
             changed = views.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(SECOND_LOOK), if !view.reports.is_empty() => {}
+            () = tokio::time::sleep(RECHECK), if !view.reports.is_empty() => {}
         }
     }
 }
@@ -148,22 +148,22 @@ pub(super) async fn close_connections(data_path: &DataPath, addresses: BTreeSet<
     }
 }
 
-/// Ends the second chances of addresses without connections. Takes and returns how many looks in a row have found none on each.
+/// Ends the second chances of addresses without connections. Takes and returns how many checks in a row have found none on each.
 async fn release_unused(data_path: &DataPath, before: BTreeMap<IpAddr, u8>) -> BTreeMap<IpAddr, u8> {
     let forwarding = data_path.forwarding().clone();
-    let look = move |data_plane: &DataPlane| {
-        let mut empty_looks = BTreeMap::new();
+    let check = move |data_plane: &DataPlane| {
+        let mut empty_checks = BTreeMap::new();
         for address in forwarding.forwarder.retained_addresses() {
             let (connections, is_complete) = connections_at(data_plane, [address].into());
             if connections.is_empty() && is_complete {
-                let looks = before.get(&address).map_or(1, |looks| looks + 1);
-                match looks < EMPTY_LOOKS {
-                    true => empty_looks.extend([(address, looks)]),
+                let checks = before.get(&address).map_or(1, |checks| checks + 1);
+                match checks < EMPTY_CHECKS {
+                    true => empty_checks.extend([(address, checks)]),
                     false => forwarding.forwarder.release_address(address),
                 }
             }
         }
-        empty_looks
+        empty_checks
     };
-    data_path.block_on_sessions(look).await.unwrap_or_default()
+    data_path.block_on_sessions(check).await.unwrap_or_default()
 }

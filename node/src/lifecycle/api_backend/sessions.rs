@@ -32,7 +32,7 @@ impl ConsensusCluster {
         let request = RpcRequest::Session {
             incarnation: id.incarnation,
             id: id.local,
-            look: Sampling::Glance,
+            sampling: Sampling::Glance,
         };
         let response = self.rpc.call_peer(id.node, &request, |response| match response {
             RpcResponse::Session(detail) => Some(detail),
@@ -109,12 +109,12 @@ impl Sessions for ConsensusCluster {
         .boxed()
     }
 
-    fn session(&self, id: SessionId, look: Sampling) -> BoxFuture<'_, Result<Option<SessionDetail>, NodeSilent>> {
+    fn session(&self, id: SessionId, sampling: Sampling) -> BoxFuture<'_, Result<Option<SessionDetail>, NodeSilent>> {
         async move {
             let Some(before) = self.sample(id).await? else {
                 return Ok(None);
             };
-            if look == Sampling::Glance {
+            if sampling == Sampling::Glance {
                 return Ok(Some(before));
             }
             tokio::time::sleep(RATE_WINDOW).await;

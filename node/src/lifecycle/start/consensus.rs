@@ -186,7 +186,7 @@ fn audit(config: &Config, syslog: Option<Arc<SyslogSink>>) -> Result<AuditLog, S
         max_bytes: config.audit.max_bytes,
         kept_files: config.audit.kept_files,
         queue: usize::try_from(config.audit.queue).unwrap_or(usize::MAX),
-        patience: config.audit.patience,
+        timeout: config.audit.timeout,
         node: config.name.clone(),
     };
     Ok(AuditLog::open_with_sink(settings, sink)?)

@@ -81,7 +81,7 @@ impl FlowTable {
         permits: &mut Option<Permits>,
     ) -> Result<(), HandoverError> {
         // The last quarter is the reserve of the listeners whose flows the program creates.
-        if self.is_crowded {
+        if self.is_nearly_full {
             return Err(HandoverError::Failed(HandoverFailure::FlowTableFull));
         }
         let [client, endpoint] = &connection.sockets;

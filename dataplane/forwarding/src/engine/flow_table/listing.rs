@@ -22,7 +22,7 @@ fn id(slot: u32, flow: &Flow) -> LocalSessionId {
     let is_nat = flow.mapping.mode == mode::NAT;
     LocalSessionId {
         protocol: flow.mapping.client.protocol(),
-        seat: LocalSessionId::worker_of(if is_nat {
+        worker: LocalSessionId::worker_of(if is_nat {
             ForwardingMode::Nat
         } else {
             ForwardingMode::DirectReturn

@@ -111,7 +111,7 @@ impl FlowTable {
                 .ok_or(HandoverFailure::NoSourceAddress);
         }
         // The last quarter is the reserve of the listeners whose flows the program creates.
-        if self.is_crowded {
+        if self.is_nearly_full {
             return Err(HandoverFailure::FlowTableFull);
         }
         let ifindex = lookups.client_interface(&program.index_key, &Tuple::udp(path.client, path.listener));

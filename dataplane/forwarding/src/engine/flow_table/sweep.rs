@@ -119,8 +119,9 @@ impl Engine {
         );
         let occupied = sweep.counts.iter().sum();
         running.flows.occupied = occupied;
-        let is_crowded = u64::from(occupied) * 4 > u64::from(capacity) * 3;
-        running.flows.needs_full_sweep |= std::mem::replace(&mut running.flows.is_crowded, is_crowded) != is_crowded;
+        let is_nearly_full = u64::from(occupied) * 4 > u64::from(capacity) * 3;
+        running.flows.needs_full_sweep |=
+            std::mem::replace(&mut running.flows.is_nearly_full, is_nearly_full) != is_nearly_full;
         running
             .flows
             .floods
@@ -270,7 +271,7 @@ impl FlowTable {
         if flow.flags & (flag::CLOSED | flag::UNLINKED) == flag::CLOSED && tracked.is_settled(&flow) {
             // Most visits are of this kind, and need nothing from the plan.
             self.takeovers.remove(slot);
-            let end = lifetime::end_of_linger(&flow, tracked.reported_at().unwrap_or(flow.seen), self.is_crowded);
+            let end = lifetime::end_of_linger(&flow, tracked.reported_at().unwrap_or(flow.seen), self.is_nearly_full);
             return linger(tracked, slot, end, now, operations);
         }
         // The visit may change the cached `Kind`, so the next sweep must recompute it.
@@ -350,12 +351,12 @@ impl FlowTable {
     }
 
     fn situation(&mut self, slot: u32, now: i64, is_carrier: bool) -> Situation {
-        let (is_crowded, is_under_pressure) = self.floods.state(Tracked::of(&mut self.tracked, slot).listener);
+        let (is_nearly_full, is_under_pressure) = self.floods.state(Tracked::of(&mut self.tracked, slot).listener);
         Situation {
             now,
             is_carrier,
-            is_table_crowded: self.is_crowded,
-            are_half_open_crowded: is_crowded,
+            is_table_nearly_full: self.is_nearly_full,
+            is_half_open_budget_low: is_nearly_full,
             is_under_pressure,
         }
     }

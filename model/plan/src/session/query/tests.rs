@@ -15,7 +15,7 @@ fn row(index: u32) -> SessionRow {
     SessionRow {
         id: LocalSessionId {
             protocol: Protocol::Tcp,
-            seat: 0,
+            worker: 0,
             index,
             generation: 1,
         },
