@@ -910,6 +910,11 @@ impl Flow {
         !self.is_tcp() && self.has_cookie_flag(cookie::QUIC_FLOW)
     }
 
+    /// Whether it has closed, and not by a timeout, which a node that has seen later packets overrules.
+    pub(crate) fn is_closed_for_good(&self) -> bool {
+        self.has(flag::CLOSED) && !self.has(flag::EXPIRED)
+    }
+
     /// Whether the client has completed its handshake by a cookie, and the endpoint has not answered yet.
     pub(crate) fn is_pending(&self) -> bool {
         self.has_cookie_flag(cookie::BY_COOKIE) && !self.has_cookie_flag(cookie::SPLICED)

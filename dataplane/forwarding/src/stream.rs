@@ -4,7 +4,7 @@
 //! state, so applying one twice does no harm. The stream repairs lost records, carries counters and deletions, and distributes the keys
 //! of the records. Its transport must be authenticated and confidential.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -218,6 +218,8 @@ pub(crate) struct Log {
     first: u64,
     /// Until then no change is dropped for its age.
     kept_until: i64,
+    /// The IDs of the flows that have closed in that time, in two generations of at most [`LOG_CHANGES`].
+    closed: [HashSet<u64>; 2],
 }
 
 impl Log {
@@ -234,10 +236,26 @@ impl Log {
         self.kept_until = now + LOG_AGE;
     }
 
+    /// An absent peer's log has older changes of the flow, which may arrive after the table has forgotten it.
+    pub(crate) fn remember_close(&mut self, now: i64, flow: &Flow) {
+        if now >= self.kept_until || !flow.is_closed_for_good() {
+            return;
+        }
+        if self.closed[0].len() == LOG_CHANGES {
+            self.closed[1] = std::mem::take(&mut self.closed[0]);
+        }
+        self.closed[0].insert(flow.mapping.id);
+    }
+
+    pub(crate) fn remembers_close(&self, flow: &Flow) -> bool {
+        self.closed.iter().any(|ids| ids.contains(&flow.mapping.id))
+    }
+
     pub(crate) fn trim(&mut self, now: i64) {
         if now < self.kept_until {
             return;
         }
+        self.closed = Default::default();
         while self.changes.front().is_some_and(|(added, _)| *added < now - LOG_AGE) {
             self.changes.pop_front();
             self.first += 1;
@@ -262,6 +280,26 @@ mod tests {
     use guideway_plan::node::{BindAddress, Protocol, SocketKey};
 
     use super::*;
+    use crate::abi::flag;
+
+    #[test]
+    fn closes_are_remembered_while_a_peer_is_absent_unless_they_are_timeouts() {
+        let flows = [(1, flag::CLOSED), (2, flag::CLOSED | flag::EXPIRED), (3, 0)].map(|(id, flags)| {
+            let mut flow = Flow::default();
+            (flow.mapping.id, flow.flags) = (id, flags);
+            flow
+        });
+        let mut log = Log::default();
+        let remembered = |log: &Log| flows.map(|flow| log.remembers_close(&flow));
+        log.remember_close(0, &flows[0]);
+        assert_eq!(remembered(&log), [false; 3]);
+        log.keep_for_absent_peer(0);
+        flows.iter().for_each(|flow| log.remember_close(1, flow));
+        log.trim(LOG_AGE - 1);
+        assert_eq!(remembered(&log), [true, false, false]);
+        log.trim(LOG_AGE);
+        assert_eq!(remembered(&log), [false; 3]);
+    }
 
     #[test]
     fn a_reader_that_falls_behind_is_told_so() {

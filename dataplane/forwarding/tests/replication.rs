@@ -454,8 +454,7 @@ fn a_takeover_during_a_partition_does_not_bring_a_closed_session_back() {
         if hears_of_close_first {
             second.pull_from(&first);
         }
-        first.forward(&ack);
-        wait_for(&first, Event::Resumed);
+        assert_eq!(first.run(&stray).action, DROP, "round {round}: it stays forgotten");
         second.pull_from(&first);
         first.pull_from(&second);
         let states = [&first, &second].map(|node| node.state(client));

@@ -33,9 +33,8 @@ impl FlowTable {
     ) -> u64 {
         // Of the changes to one flow, only the last counts. But a close is final unless it is a timeout: a peer that has forgotten the flow
         // may have got it back from this node.
-        let is_final = |flow: &Flow| flow.has(flag::CLOSED) && !flow.has(flag::EXPIRED);
         let mut flows: Vec<&Flow> = flows.iter().rev().collect();
-        flows.sort_by_cached_key(|flow| (flow.mapping.id, !is_final(flow)));
+        flows.sort_by_cached_key(|flow| (flow.mapping.id, !flow.is_closed_for_good()));
         flows.dedup_by_key(|flow| flow.mapping.id);
         flows.sort_by_cached_key(|flow| flow.created);
         let mut finds: Vec<Operation> = flows
@@ -53,8 +52,10 @@ impl FlowTable {
                 Some(local) if local.mapping.id == remote.mapping.id => {
                     self.update(program, found.slot, &local, &remote, &mut operations)
                 }
+                _ if remote.has(flag::CLOSED) => self.stream.log.remember_close(now(), &remote),
                 Some(local) if local.created > remote.created => {}
-                _ if remote.has(flag::CLOSED) || (own == Some(remote.carrier) && remote.created > self.created) => {}
+                _ if own == Some(remote.carrier) && remote.created > self.created => {}
+                _ if self.stream.log.remembers_close(&remote) => {}
                 _ => {
                     // As after a takeover, the handshake may have finished in the table that this node has lost.
                     if own == Some(remote.carrier) && remote.has(flag::HALF_OPEN) {

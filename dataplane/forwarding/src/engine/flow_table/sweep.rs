@@ -267,6 +267,7 @@ impl FlowTable {
         };
         let before = cell.flags.fetch_and(!(ACTIVE | flag::CHANGED), Relaxed);
         let (mut flow, own) = (cell.read(), number(inputs.config.node));
+        self.stream.log.remember_close(now, &flow);
         let tracked = Tracked::of(&mut self.tracked, slot);
         if flow.flags & (flag::CLOSED | flag::UNLINKED) == flag::CLOSED && tracked.is_settled(&flow) {
             // Most visits are of this kind, and need nothing from the plan.
