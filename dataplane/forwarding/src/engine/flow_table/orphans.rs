@@ -89,8 +89,8 @@ impl Orphan {
             } else {
                 Step::Forget
             }
-        } else if self.id == flow.mapping.id && awaits_endpoint_fin(flow) {
-            // The packets may be retransmissions of the FIN, which say nothing about the endpoint.
+        } else if self.id == flow.mapping.id && (awaits_endpoint_fin(flow) || flow.has(flag::FIN[FROM_ENDPOINT])) {
+            // The packets may be retransmissions of one side's FIN, which say nothing about the other side.
             Step::Wait
         } else {
             Step::Forget
@@ -117,6 +117,13 @@ impl Orphan {
 /// Whether a flow is a connection that its client can be asked about.
 pub(super) fn may_end_unnoticed(flow: &Flow) -> bool {
     flow.is_tcp() && !flow.is_affinity_entry() && !flow.is_pending()
+}
+
+/// Whether the node that takes a flow over must go on with the probes of its carrier, which had taken it over too. With DirectReturn,
+/// the packet that causes the takeover may be an answer, after which nothing else shows the end.
+pub(super) fn may_be_probed_by_carrier(flow: &Flow, flags_since_visit: u32) -> bool {
+    let may_be_answer = flow.mapping.mode == mode::DIRECT_RETURN && flags_since_visit & flag::ACTIVE[FROM_CLIENT] != 0;
+    flow.term > 0 && (may_be_answer || lacks_replies(flow))
 }
 
 /// Whether the client has closed, and only a peer can report the endpoint's FIN. That peer may be lost before it does.
@@ -202,6 +209,12 @@ impl Orphans {
                 self.by_slot.remove(&slot);
                 continue;
             };
+            if !inputs.cluster.holds(flow.mapping.client.destination().ip()) {
+                // The answer would pass another node, which would take it for the client's own traffic.
+                orphan.due = now + INTERVAL;
+                self.queue.insert((orphan.due, slot));
+                continue;
+            }
             let pause = match orphan.next_step(&flow) {
                 Step::Probe => {
                     orphan.probes += 1;
@@ -310,6 +323,27 @@ mod tests {
     }
 
     #[test]
+    fn second_takeover_continues_the_probes_unless_replies_would_show_the_end() {
+        let (packet, replies) = (flag::ACTIVE[FROM_CLIENT], flag::KNOWN[FROM_ENDPOINT]);
+        for (mode, term, flags, expected) in [
+            (mode::NAT, 1, 0, true),
+            (mode::NAT, 0, 0, false),
+            (mode::NAT, 1, packet | replies, false),
+            (mode::DIRECT_RETURN, 1, packet, true),
+            (mode::DIRECT_RETURN, 1, 0, false),
+        ] {
+            let mut flow = Flow::default();
+            (flow.flags, flow.term) = (flags, term);
+            (flow.mapping.mode, flow.mapping.client.protocol) = (mode, crate::abi::TCP);
+            assert_eq!(
+                may_be_probed_by_carrier(&flow, flags),
+                expected,
+                "{mode} {term} {flags:x}"
+            );
+        }
+    }
+
+    #[test]
     fn retransmitted_fin_postpones_the_probes_but_other_traffic_ends_them() {
         let (fin, replies) = (flag::FIN[FROM_CLIENT], flag::SEEN[FROM_ENDPOINT]);
         for (flags, probes, client_packets, expected) in [
@@ -321,6 +355,7 @@ mod tests {
             (fin, 2, 3, Step::Wait),
             (fin | replies, 0, 1, Step::Forget),
             (0, 0, 1, Step::Forget),
+            (flag::FIN[FROM_ENDPOINT], 0, 1, Step::Wait),
             (0, 2, 2, Step::Probe),
             (0, 3, 3, Step::Forget),
         ] {

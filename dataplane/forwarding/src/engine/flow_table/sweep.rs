@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::orphans::may_end_unnoticed;
+use super::orphans::{may_be_probed_by_carrier, may_end_unnoticed};
 use super::tracked::{Kind, Tracked, state, tenths};
 use crate::abi::{self, Code, FIRST_PORT, FROM_CLIENT, FROM_ENDPOINT, Flow, Operation, flag, mode};
 use crate::engine::services::{Service, Services};
@@ -281,7 +281,7 @@ impl FlowTable {
         let takes_over =
             is_live && flow.carrier != own && (before & flag::ACTIVE[FROM_CLIENT] != 0 || inputs.adopts(&flow));
         if takes_over {
-            self.take_over(inputs, (slot, cell), &mut flow, now);
+            self.take_over(inputs, (slot, cell), &mut flow, before, now);
         }
         self.takeovers.observe(slot, &flow, before, now);
         let is_verified = is_live && verify_handshake(inputs, slot, &mut flow, now, operations);
@@ -335,13 +335,14 @@ impl FlowTable {
         }
     }
 
-    fn take_over(&mut self, inputs: &Inputs, (slot, cell): (u32, &Slot), flow: &mut Flow, now: i64) {
+    /// `before` has the flow's flags since the last visit.
+    fn take_over(&mut self, inputs: &Inputs, (slot, cell): (u32, &Slot), flow: &mut Flow, before: u32, now: i64) {
         let has_restarted = inputs.has_just_restarted(flow.carrier, now);
         // A short connection may have begun and ended since the carrier's last report.
         let is_new = now < flow.created + UNREPORTED_AGE;
         let is_reported = inputs.has_answered_lately(flow.carrier, now) && !has_restarted && !is_new;
-        if may_end_unnoticed(flow) && (flow.has(flag::HALF_OPEN) || !is_reported || inputs.may_have_missed_close(flow))
-        {
+        let is_in_doubt = flow.has(flag::HALF_OPEN) || may_be_probed_by_carrier(flow, before);
+        if may_end_unnoticed(flow) && (is_in_doubt || !is_reported || inputs.may_have_missed_close(flow)) {
             let is_carrier_alive = inputs.is_heard(flow.carrier) && !has_restarted;
             self.orphans.add(slot, flow, now, is_carrier_alive);
         }
