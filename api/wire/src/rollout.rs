@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub struct RolloutSpec {
     /// Raft log index of the change.
     pub index: u64,
-    /// The written objects and the affected routes, at most 2000.
+    /// The written objects and the affected routes, at most 15000.
     #[serde(default)]
     pub objects: Vec<RolloutObject>,
     /// Check only the configuration and the listeners, without probing endpoints or observing traffic.

@@ -6800,7 +6800,7 @@ export interface components {
                          * @description Raft log index of the change.
                          */
                         index?: number;
-                        /** @description The written objects and the affected routes, at most 2000. */
+                        /** @description The written objects and the affected routes, at most 15000. */
                         objects?: {
                             /** @description Kind of the object. */
                             kind?: string;
@@ -7103,7 +7103,7 @@ export interface components {
                      * @description Raft log index of the change.
                      */
                     index?: number;
-                    /** @description The written objects and the affected routes, at most 2000. */
+                    /** @description The written objects and the affected routes, at most 15000. */
                     objects?: {
                         /** @description Kind of the object. */
                         kind?: string;
@@ -7285,7 +7285,7 @@ export interface components {
                  * @description Raft log index of the change.
                  */
                 index?: number;
-                /** @description The written objects and the affected routes, at most 2000. */
+                /** @description The written objects and the affected routes, at most 15000. */
                 objects?: {
                     /** @description Kind of the object. */
                     kind?: string;
