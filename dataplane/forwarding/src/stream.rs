@@ -4,7 +4,7 @@
 //! state, so applying one twice does no harm. The stream repairs lost records, carries counters and deletions, and distributes the keys
 //! of the records. Its transport must be authenticated and confidential.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -219,7 +219,7 @@ pub(crate) struct Log {
     /// Until then no change is dropped for its age.
     kept_until: i64,
     /// The IDs of the flows that have closed in that time, in two generations of at most [`LOG_CHANGES`].
-    closed: [HashSet<u64>; 2],
+    closed: [BTreeSet<u64>; 2],
 }
 
 impl Log {
