@@ -45,6 +45,7 @@ fn changes_of_behaviour_are_errors() {
         (Format::Haproxy, listen(&format!("mode http\noption forwardfor\n{two}")), "needs HTTP"),
         (Format::Haproxy, listen(&format!("mode http\nbalance uri\n{two}")), "needs HTTP"),
         (Format::Haproxy, listen("mode http\nstats enable\nredirect scheme https"), "needs HTTP"),
+        (Format::Haproxy, listen("mode http\nhttp-request redirect scheme https code 301"), "--redirect-to-https"),
         (Format::Haproxy, listen("server a db.example:1 resolvers missing"), "no resolvers section"),
         (Format::Haproxy, format!("global\nListen lost\n{}", listen(two)), "lower case"),
         (Format::Haproxy, listen(two).repeat(2), "rename one"),

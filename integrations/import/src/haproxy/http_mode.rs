@@ -51,8 +51,14 @@ pub(super) fn check(context: &Context<'_>, proxy: &Proxy<'_>) -> Result<(), Prob
         }
     };
     if let Some(directive) = proxy.directives.iter().find(needs_http) {
+        let redirects_to_https = (directive.words.windows(2)).any(|words| words == ["scheme", "https"]);
+        let remedy = if redirects_to_https {
+            "if it only redirects to HTTPS, replace it with `guideway expose http --address IP --port 80 --redirect-to-https`"
+        } else {
+            "keep an HTTP proxy for it behind Guideway"
+        };
         let message = format!(
-            "this `{}` of {} needs HTTP, and Guideway balances only connections; keep an HTTP proxy for it behind Guideway",
+            "this `{}` of {} needs HTTP, and Guideway balances only connections; {remedy}",
             keywords::name(directive),
             proxy.section
         );
