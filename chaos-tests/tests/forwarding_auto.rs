@@ -168,7 +168,7 @@ pub(crate) fn switched_off_endpoints_keep_no_other_route_proxied(site: &mut Site
     );
     let servers = String::from_iter((100..1000).map(|port| format!(" --to {off}:{port}")));
     let address = site.addresses[IPV4];
-    let line = format!("expose off --address {address} --port {port} --check none --no-wait{servers}");
+    let line = format!("expose off --address {address} --port {port} --allow any --check none --no-wait{servers}");
     site.lab.guideway(1, &line).expect("a service");
     let route = Route::new(site, "TCP", Mode::Nat);
     route.apply(site);
