@@ -173,7 +173,7 @@ pub(crate) fn switched_off_endpoints_keep_no_other_route_proxied(site: &mut Site
     let route = Route::new(site, "TCP", Mode::Nat);
     route.apply(site);
     wait_for_mode(site, &route, Mode::Nat, "");
-    site.lab.guideway(1, "delete service off").expect("deleted");
+    site.lab.guideway(1, "delete exposedservice off").expect("deleted");
     site.lab.must(ENDPOINTS[0], "nft delete table ip off");
 }
 
