@@ -37,7 +37,7 @@ test-all: ## As root: every test, in parts of at most 20 minutes; takes PART
 	@scripts/test-all.sh
 
 test-long: ## As root: the parts of test-all with the slow tests, and rustdoc
-	@PART='crates failover dashboard rest' scripts/test-all.sh
+	@PART='crates failover dashboard roles rest' scripts/test-all.sh
 
 test-kernels: ## As root: NIC drivers, bonds and bad links under Debian's kernels in QEMU; takes FILTER (docs/development/kernel-tests.md)
 	@PART='kernel-bonds kernel-links kernel-packets kernel-6.1 kernel-6.12' scripts/test-all.sh

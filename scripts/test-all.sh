@@ -7,7 +7,7 @@ source scripts/lab.sh
 source scripts/steps.sh
 
 all_parts=(
-  crates forwarding failover kubernetes dashboard upgrade
+  crates forwarding failover kubernetes dashboard roles upgrade
   kernel-bonds kernel-links kernel-packets kernel-6.1 kernel-6.12 ansible-2.14 ansible-2.19 keycloak rest
 )
 
@@ -46,6 +46,10 @@ part_kubernetes() {
 
 part_dashboard() {
   run_tests --profile part-dashboard
+}
+
+part_roles() {
+  run_tests --profile part-roles
 }
 
 part_upgrade() {

@@ -24,12 +24,32 @@ fn every_page_works() {
 }
 
 #[test]
-fn every_role_can_use_what_it_is_offered() {
+fn role_tenant_can_use_what_it_is_offered() {
+    use_every_control("tenant in");
+}
+
+#[test]
+fn role_viewer_can_use_what_it_is_offered() {
+    use_every_control("viewer in");
+}
+
+#[test]
+fn role_operator_can_use_what_it_is_offered() {
+    use_every_control("operator in");
+}
+
+#[test]
+fn role_administrator_can_use_what_it_is_offered() {
+    use_every_control("administrator in");
+}
+
+/// Runs the cases of `roles.spec.ts` that have this text in their names, on a cluster with a floating address.
+fn use_every_control(cases: &str) {
     let site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout().patient());
     let _servers = ENDPOINTS.map(|number| site.lab.inside(number, || Server::tcp(number, 7000)));
     program::must(
         Command::new(repository::root().join("scripts/ui.sh"))
-            .args(["--e2e", "roles"])
+            .args(["--e2e", "roles", "--grep", cases])
             .env("no_proxy", "*")
             .env("KUBECONFIG", site.lab.kubeconfig(1))
             .env("GUIDEWAY_DASHBOARD", site.lab.api(1).url("/ui/"))
