@@ -137,7 +137,7 @@ fn create_only<Spec: JsonSchema, Status: JsonSchema>(description: &str) -> Value
     json!({ "description": description, "properties": { "spec": spec, "status": status } })
 }
 
-fn derived<T: JsonSchema>() -> Value {
+pub(super) fn derived<T: JsonSchema>() -> Value {
     structural(&types::schema::<T>())
 }
 

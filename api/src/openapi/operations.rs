@@ -6,8 +6,9 @@ use serde_json::{Map, Value, json};
 
 use crate::catalog::parameters::{self, Parameter};
 use crate::catalog::{Computed, DRAIN_VERBS, Resource, STATUS_VERBS, Source, Verb};
+use crate::openapi::computed::derived;
 use crate::openapi::schemas::component_name;
-use crate::resources::types;
+use crate::resources::types::server::DrainOptions;
 use crate::rest::patch;
 
 /// Adds the paths of one resource, `prefix` being such as `apis/discovery.k8s.io/v1`.
@@ -108,7 +109,7 @@ impl Operations<'_> {
             fields.shift_remove("requestBody");
         }
         if verb == Verb::Update {
-            let schema = types::schema::<types::server::DrainOptions>();
+            let schema = derived::<DrainOptions>();
             operation["requestBody"] =
                 json!({ "required": false, "content": { "application/json": { "schema": schema } } });
         }

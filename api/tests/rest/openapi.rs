@@ -15,6 +15,8 @@ async fn indexed_documents_support_etags() {
         let response = client.get(url).await;
         let document = response.expect(200);
         assert_eq!(document["openapi"], "3.0.0");
+        // A list of types is newer than OpenAPI 3.0, and makes OpenTofu's provider refuse the whole document.
+        assert!(!response.text.contains(r#""type":["#), "{url}");
         let tag = response.headers["etag"].to_str().expect("text");
         let known = client.send(Method::GET, url, &[("if-none-match", tag)], "").await;
         assert_eq!(known.status, 304);
