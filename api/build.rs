@@ -52,7 +52,7 @@ fn dashboard(out: &Path) -> io::Result<PathBuf> {
     build_dashboard(&repository.join("web-ui"), &out.join("web-ui")).map_err(|error| {
         io::Error::other(format!(
             "failed to build the dashboard: {error}\n\
-             It needs Node 20 or newer and npm. Set {OPT_OUT}=1 to build Guideway without it."
+             It needs Node 26 or newer and npm. Set {OPT_OUT}=1 to build Guideway without it."
         ))
     })
 }

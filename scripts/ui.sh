@@ -8,7 +8,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../web-ui"
 mode=${1:-}
-least=20
+least=26
 
 fail() {
   echo "web-ui: $*" >&2
@@ -16,8 +16,8 @@ fail() {
 }
 
 need_node() {
-  command -v node >/dev/null || fail "Node $least or newer is needed: apt-get install -y --no-install-recommends nodejs npm, or https://nodejs.org"
-  command -v npm >/dev/null || fail 'npm is needed: apt-get install -y --no-install-recommends npm'
+  command -v node >/dev/null || fail "Node $least or newer is needed: https://nodejs.org"
+  command -v npm >/dev/null || fail 'npm is needed: https://nodejs.org'
   local version
   version=$(node --version)
   version=${version#v}

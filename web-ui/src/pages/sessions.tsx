@@ -1,5 +1,4 @@
 // Every live session of the cluster: filtered and sorted by the server, drawn only where one looks.
-import { type ColumnDef, getCoreRowModel, useReactTable } from "@tanstack/react-table";
 import { useVirtualizer } from "@tanstack/react-virtual";
 import { useEffect, useMemo, useRef, useState } from "react";
 import { resources } from "../api/resources";
@@ -235,20 +234,14 @@ interface LinesProps {
 
 function Lines({ feed, sort, onSight, onEnd }: LinesProps) {
   const box = useRef<HTMLDivElement>(null);
-  const columns = useMemo<ColumnDef<Row>[]>(() => COLUMNS.map((column) => ({ id: column.id, header: column.title, cell: ({ row }) => column.cell(row.original) })), []);
   const virtual = useVirtualizer({ count: feed.rows.length, getScrollElement: () => box.current, estimateSize: () => HEIGHT, overscan: 12, scrollPaddingStart: HEIGHT });
   const drawn = virtual.getVirtualItems();
-  const [first, last] = [drawn[0]?.index ?? 0, drawn[drawn.length - 1]?.index ?? 0];
-  // The table knows only what is drawn: to make a model of every row would take longer than a frame.
-  const data = useMemo(() => feed.rows.slice(first, last + 1), [feed.rows, first, last]);
-  const table = useReactTable({ data, columns, getCoreRowModel: getCoreRowModel(), getRowId: (row) => row.name, manualSorting: true, manualFiltering: true, autoResetAll: false });
-  const { rows } = table.getRowModel();
+  const last = drawn.at(-1)?.index ?? 0;
   useEffect(() => onSight(last), [last]);
   useEffect(() => {
     if (feed.more && last >= feed.rows.length - AHEAD) onEnd();
   }, [last, feed.rows.length, feed.more]);
   const template = { "--columns": COLUMNS.map((column) => column.width).join(" "), "--least": `${LEAST}px` } as React.CSSProperties;
-  const byId = new Map(COLUMNS.map((column) => [column.id, column]));
   return (
     <div ref={box} className="sessions" style={template} role="table" aria-label="Sessions" aria-rowcount={feed.total}>
       <div className="line head" role="row" style={{ position: "sticky", top: 0 }}>
@@ -258,22 +251,21 @@ function Lines({ feed, sort, onSight, onEnd }: LinesProps) {
       </div>
       <div style={{ height: virtual.getTotalSize(), position: "relative" }}>
         {drawn.map((item) => {
-          const row = rows[item.index - first];
+          const row = feed.rows[item.index];
           if (!row) return null;
-          const { closed } = row.original;
           return (
             <div
-              key={row.id}
+              key={row.name}
               role="row"
               aria-rowindex={item.index + 2}
-              className={closed === undefined ? "line session" : "line session closed"}
+              className={row.closed === undefined ? "line session" : "line session closed"}
               style={{ transform: `translateY(${item.start}px)` }}
               // A cell with a tooltip lies above the link that covers the row.
-              onClick={({ target }) => (target as Element).closest("a") ?? go(["sessions", row.original.namespace, row.original.name])}
+              onClick={({ target }) => (target as Element).closest("a") ?? go(["sessions", row.namespace, row.name])}
             >
-              {row.getVisibleCells().map((cell) => (
-                <span key={cell.id} role="cell" className={byId.get(cell.column.id)?.number ? "num" : ""}>
-                  {byId.get(cell.column.id)?.cell(row.original)}
+              {COLUMNS.map((column) => (
+                <span key={column.id} role="cell" className={column.number ? "num" : ""}>
+                  {column.cell(row)}
                 </span>
               ))}
             </div>
