@@ -3,7 +3,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-pinned=1.10.0
+pinned=1.11.0
 venv=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")/tools/aioquic-$pinned
 
 mkdir -p "$(dirname "$venv")"

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Runs web-ui/e2e/keycloak.spec.ts against Keycloak from Maven Central. Needs Java 17, Maven, and the build of `make test`.
+# Runs web-ui/e2e/keycloak.spec.ts against Keycloak from Maven Central. Needs Java 25, Maven, and the build of `make test`.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-version=26.0.7
+version=26.7.3
 tools=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}/tools")
 export KEYCLOAK_HOME=$tools/keycloak-$version
 

@@ -1,5 +1,5 @@
 //! client-go's informers, unchanged, stay in step with the real router: typed (which sends protobuf), dynamic and
-//! metadata only. Needs Go 1.26 or newer, in `PATH` or /usr/local/go or named by `GO`, and a way to its modules;
+//! metadata only. Needs Go 1.27 or newer, in `PATH` or /usr/local/go or named by `GO`, and a way to its modules;
 //! without them this fails, because nothing else shows it.
 
 #[path = "clients/switch.rs"]
@@ -112,7 +112,7 @@ async fn build() -> PathBuf {
         .expect("built in time")
         .unwrap_or_else(|error| {
             panic!(
-                "this test needs Go 1.26 or newer ({error}): install it (https://go.dev/doc/install), or name it in GO"
+                "this test needs Go 1.27 or newer ({error}): install it (https://go.dev/doc/install), or name it in GO"
             )
         });
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

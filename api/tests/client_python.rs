@@ -12,7 +12,7 @@ use tokio::time::timeout;
 /// Far more than any step takes, fetching the package included.
 const DEADLINE: Duration = Duration::from_secs(300);
 /// The package that is known to work.
-const PACKAGE: &str = "kubernetes==37.0.2";
+const PACKAGE: &str = "kubernetes==37.0.3";
 
 async fn run(program: &Path, arguments: &[&str]) {
     let wanted = "this test needs python3 with venv (Debian: apt-get install -y python3-venv) and a way to PyPI";

@@ -1,6 +1,6 @@
 module guideway.dev/scripts/kubectl
 
-go 1.23.0
+go 1.27.0
 
 require (
 	k8s.io/component-base v0.32.3
