@@ -8,7 +8,7 @@ cd "$(dirname "$0")/../dataplane/forwarding/bpf"
 built=$(mktemp)
 trap 'rm -f "$built"' EXIT
 # Without CAP_PERFMON, older verifiers refuse a 32-bit store to a stack slot that has held a pointer, so slots are not shared.
-clang-19 --target=bpfel -mcpu=v3 -std=gnu11 -O2 -g -fno-strict-aliasing -nostdinc -Wall -Wextra -Werror \
+clang-19 --target=bpfel -mcpu=v3 -std=gnu23 -O2 -g -fno-strict-aliasing -nostdinc -Wall -Wextra -Werror \
   -mllvm -no-stack-slot-sharing -fdebug-compilation-dir=. -c forward.c -o "$built"
 # BTF stays: it describes the maps and the global functions.
 llvm-strip-19 --strip-debug --remove-section=.comment --remove-section=.llvm_addrsig "$built"

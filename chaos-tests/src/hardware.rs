@@ -70,7 +70,7 @@ impl Hardware {
         let source = own.join("preload.c");
         std::fs::write(&source, PRELOAD).expect("a file can be written");
         let mut compile = program::command("cc");
-        compile.args(["-shared", "-fPIC", "-O1", "-o"]);
+        compile.args(["-std=gnu23", "-shared", "-fPIC", "-O1", "-o"]);
         program::must(compile.arg(own.join("preload.so")).arg(source));
         let switches = own.join("switches");
         let switches = OpenOptions::new()

@@ -62,11 +62,14 @@ pub fn sandbox(folder: &Path, capabilities: &str) -> String {
     ] {
         std::fs::write(folder.join(name), text).expect("the folder is writable");
     }
-    program::must(
-        program::command("cc")
-            .current_dir(folder)
-            .args(["-Wall", "-Werror", "-o", "filter", "filter.c"]),
-    );
+    program::must(program::command("cc").current_dir(folder).args([
+        "-std=gnu23",
+        "-Wall",
+        "-Werror",
+        "-o",
+        "filter",
+        "filter.c",
+    ]));
     let names = capabilities
         .split_whitespace()
         .map(|name| format!(",+{}", name.trim_start_matches("CAP_").to_lowercase()));

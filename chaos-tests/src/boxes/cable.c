@@ -103,6 +103,6 @@ int main(int count, char **arguments) {
             polled[way].events = ways[way].count < FRAMES ? POLLIN : 0;
         }
         struct timespec left = {.tv_sec = left_ns / 1000000000, .tv_nsec = left_ns % 1000000000};
-        ppoll(polled, 2, &left, NULL);
+        ppoll(polled, 2, &left, nullptr);
     }
 }

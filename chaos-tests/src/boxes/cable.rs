@@ -25,7 +25,12 @@ impl Cable {
         let (source, carrier) = (folder.join("cable.c"), folder.join("cable"));
         if !carrier.exists() {
             std::fs::write(&source, SOURCE).expect("a file can be written");
-            program::must(program::command("cc").arg("-O1").arg("-o").arg(&carrier).arg(source));
+            program::must(
+                program::command("cc")
+                    .args(["-std=gnu23", "-O1", "-o"])
+                    .arg(&carrier)
+                    .arg(source),
+            );
         }
         let (carrier, delay) = (carrier.display().to_string(), delay_ms.to_string());
         // The two taps, and the bridge that joins the port to the near one.

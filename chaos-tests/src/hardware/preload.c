@@ -59,8 +59,8 @@ enum { DESCRIPTORS = 1 << 16 };
 static unsigned char seen[DESCRIPTORS];
 
 #define REAL(name) \
-    static __typeof__(&name) real; \
-    if (!real) real = (__typeof__(&name))dlsym(RTLD_NEXT, #name)
+    static typeof(&name) real; \
+    if (!real) real = (typeof(&name))dlsym(RTLD_NEXT, #name)
 
 static void must(int held, const char *what) {
     if (held) return;
@@ -134,7 +134,7 @@ __attribute__((constructor)) static void begin(void) {
     snprintf(path, sizeof path, "%s/switches", own);
     int file = real_open(path, O_RDWR | O_CLOEXEC, 0);
     must(file >= 0, "no switches");
-    void *shared = mmap(NULL, sizeof *switches, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
+    void *shared = mmap(nullptr, sizeof *switches, PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
     must(shared != MAP_FAILED, "the switches cannot be mapped");
     close(file);
     switches = shared;
@@ -153,8 +153,8 @@ static int opened(const char *path, int flags, mode_t mode) {
     int file = real_open(path, flags, mode);
     int error = errno;
     if (file >= 0 && file < DESCRIPTORS) seen[file] = 1;
-    if (file >= 0 && is_new) note(CREATED, path, 0, NULL, 0);
-    if (file >= 0 && !is_new && (flags & O_TRUNC)) note(RESIZED, path, 0, NULL, 0);
+    if (file >= 0 && is_new) note(CREATED, path, 0, nullptr, 0);
+    if (file >= 0 && !is_new && (flags & O_TRUNC)) note(RESIZED, path, 0, nullptr, 0);
     leave();
     errno = error;
     return file;
@@ -211,7 +211,7 @@ WRITES_AT(pwrite64)
         enter(); \
         int failed = real(file, length); \
         int error = errno; \
-        if (!failed) note(RESIZED, path, (uint64_t)length, NULL, 0); \
+        if (!failed) note(RESIZED, path, (uint64_t)length, nullptr, 0); \
         leave(); \
         errno = error; \
         return failed; \
@@ -234,7 +234,7 @@ RESIZES(ftruncate64)
         int failed = real(file); \
         int error = errno; \
         enter(); \
-        if (!failed) note(SYNCED, path, covered, NULL, 0); \
+        if (!failed) note(SYNCED, path, covered, nullptr, 0); \
         leave(); \
         errno = error; \
         return failed; \
@@ -262,7 +262,7 @@ int unlink(const char *path) {
     enter();
     int failed = real(path);
     int error = errno;
-    if (!failed) note(REMOVED, path, 0, NULL, 0);
+    if (!failed) note(REMOVED, path, 0, nullptr, 0);
     leave();
     errno = error;
     return failed;

@@ -139,7 +139,10 @@ impl Lab {
         let tool = self.boxes.folder(OUTSIDE).join("tcx");
         if !tool.exists() {
             let mut compiler = program::command("cc");
-            let built = program::run_with(compiler.args(["-xc", "-", "-o"]).arg(&tool), include_str!("tcx.c"));
+            let built = program::run_with(
+                compiler.args(["-std=gnu23", "-xc", "-", "-o"]).arg(&tool),
+                include_str!("tcx.c"),
+            );
             built.unwrap_or_else(|failure| panic!("{failure}"));
         }
         tool

@@ -57,7 +57,7 @@ INLINE int answer(struct __sk_buff *skb, struct scratch *s, const struct config 
 	if (!s->hop.ifindex)
 		return drop(NO_ROUTE);
 	untag(skb);
-	return write_segment(skb) ? drop(MALFORMED) : redirect_neigh(s->hop.ifindex, NULL, 0, 0);
+	return write_segment(skb) ? drop(MALFORMED) : redirect_neigh(s->hop.ifindex, nullptr, 0, 0);
 }
 
 /* Answers the SYN in `scratch.packet`. */

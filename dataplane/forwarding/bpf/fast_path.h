@@ -68,7 +68,7 @@ INLINE struct flow *find_flow(const struct __sk_buff *skb, struct scratch *s, co
 		p->tuple.destination = *(const union address *)&s->buffer.words[6];
 		reload();
 		if (is_ipv4(&p->tuple.destination))
-			return NULL;
+			return nullptr;
 		p->length = ip_length(skb, swap16(s->buffer.shorts[2]), 40);
 	} else {
 		p->tuple.source.half[0] = p->tuple.destination.half[0] = 0;
@@ -245,7 +245,7 @@ INLINE int forward_data(struct __sk_buff *skb, struct scratch *s, struct flow *f
 		return drop(MALFORMED);
 	if (direction == FROM_CLIENT)
 		return redirect_neigh(s->hop.ifindex, &s->hop.next, sizeof(s->hop.next), 0);
-	return redirect_neigh(s->hop.ifindex, NULL, 0, 0);
+	return redirect_neigh(s->hop.ifindex, nullptr, 0, 0);
 }
 
 INLINE int fast_path(struct __sk_buff *skb, const int is_ipv6)

@@ -54,15 +54,15 @@ INLINE struct flow *lookup(const struct config *c, struct scratch *s, const stru
 	s->index_key = index_key(c, tuple);
 	const u32 *found = map_lookup(&flow_index, &s->index_key);
 	if (!found)
-		return NULL;
+		return nullptr;
 	s->slot = *found;
 	s->low = s->slot >> 1;
 	struct flow *f = map_lookup(&flows, &s->low);
 	if (!f)
-		return NULL;
+		return nullptr;
 	if (s->slot & 1)
-		return same_tuple(tuple, &f->mapping.reply) ? f : NULL;
-	return same_tuple(tuple, &f->mapping.client) ? f : NULL;
+		return same_tuple(tuple, &f->mapping.reply) ? f : nullptr;
+	return same_tuple(tuple, &f->mapping.client) ? f : nullptr;
 }
 
 /* The slot of the flow that has the tuple `scratch.wanted`, or NONE. */

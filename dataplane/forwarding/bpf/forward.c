@@ -257,13 +257,13 @@ SECTION("classifier") int transmit(struct __sk_buff *skb)
 		return transmit_held(skb);
 	if (mark == MARK_PART) {
 		PART(TC_ACT_SHOT);
-		return store_part(skb, part) ? TC_ACT_SHOT : redirect_neigh(s->hop.ifindex, NULL, 0, 0);
+		return store_part(skb, part) ? TC_ACT_SHOT : redirect_neigh(s->hop.ifindex, nullptr, 0, 0);
 	}
 	if (s->hop.ifindex == LOOPBACK)
 		return redirect_to_host(skb);
 	if (s->hop.next.family)
 		return redirect_neigh(s->hop.ifindex, &s->hop.next, sizeof(s->hop.next), 0);
-	return redirect_neigh(s->hop.ifindex, NULL, 0, 0);
+	return redirect_neigh(s->hop.ifindex, nullptr, 0, 0);
 }
 
 SECTION("classifier") int egress(struct __sk_buff *skb)

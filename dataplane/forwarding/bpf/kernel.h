@@ -12,7 +12,6 @@ typedef long long s64;
 typedef u16 be16;
 typedef u32 be32;
 
-#define NULL ((void *)0)
 #define SECTION(name) __attribute__((section(name), used))
 #define INLINE static inline __attribute__((always_inline))
 /* The verifier checks a global function once, instead of once for each path that leads to it. */

@@ -179,7 +179,7 @@ INLINE int redirect_to_host(struct __sk_buff *skb)
 	skb->mark = MARK_LOCAL;
 	/* Loopback keeps the type, which is another for the packets that the node has passed to its own ingress. */
 	change_type(skb, PACKET_HOST);
-	return redirect_neigh(LOOPBACK, NULL, 0, 0);
+	return redirect_neigh(LOOPBACK, nullptr, 0, 0);
 }
 
 /* Whether the reply in `scratch.packet` exceeds the MTU toward its client, and can be split for `scratch.mtu`. QUIC must not be fragmented
@@ -302,5 +302,5 @@ GLOBAL int send(struct __sk_buff *skb, u32 slot, u32 from)
 		return redirect_to_host(skb);
 	if (direction == FROM_CLIENT)
 		return redirect_neigh(s->hop.ifindex, &s->hop.next, sizeof(s->hop.next), 0);
-	return redirect_neigh(s->hop.ifindex, NULL, 0, 0);
+	return redirect_neigh(s->hop.ifindex, nullptr, 0, 0);
 }

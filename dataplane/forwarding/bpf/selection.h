@@ -13,14 +13,14 @@ enum { EJECTED_KEY = 0xfd };
 INLINE const union chunk *chunk(u32 table, u32 index)
 {
 	void *inner = element(&tables, table);
-	return inner ? element(inner, index) : NULL;
+	return inner ? element(inner, index) : nullptr;
 }
 
 INLINE const struct entry *entry_at(const struct scratch *s, u32 table, u32 index)
 {
 	const union chunk *found = chunk(table, 1 + index / ENTRIES_PER_CHUNK);
 	if (!found || index >= s->table.entries)
-		return NULL;
+		return nullptr;
 	opaque(index);
 	return &found->entries[index % ENTRIES_PER_CHUNK];
 }
@@ -41,7 +41,7 @@ INLINE int load_header(struct scratch *s, u32 table)
 	const union chunk *found = chunk(table, 0);
 	if (found)
 		s->table = found->header;
-	return found != NULL;
+	return found != nullptr;
 }
 
 INLINE int is_after(const struct entry *entry, const struct key *key)
@@ -57,7 +57,7 @@ GLOBAL int search_step(u32 context, u32 table)
 {
 	SCRATCH(context, 0);
 	u32 middle = (s->low + s->high) / 2;
-	const struct entry *entry = s->low < s->high ? entry_at(s, table, middle) : NULL;
+	const struct entry *entry = s->low < s->high ? entry_at(s, table, middle) : nullptr;
 	if (!entry)
 		return 0;
 	s->entry = *entry;
@@ -135,7 +135,7 @@ INLINE int is_ejected_for_client(struct scratch *s)
 	s->wanted = (struct tuple){ .source_port = s->listener.route, .destination_port = s->entry.port, .protocol = EJECTED_KEY };
 	s->wanted.source = s->mapping.client.source;
 	s->wanted.destination = s->entry.address;
-	return map_lookup(&pins, &s->wanted) != NULL;
+	return map_lookup(&pins, &s->wanted) != nullptr;
 }
 
 /* Uses `scratch.entry` unless it is the endpoint that just failed, is ejected for the client, or is at its connection limit. */

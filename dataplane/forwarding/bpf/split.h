@@ -38,7 +38,7 @@ GLOBAL int sum_next_bytes(struct __sk_buff *skb)
 	*(u32 *)&t->buffer[length] = 0;
 	t->summed += length;
 	/* The helper takes whole words. */
-	t->sum = csum_diff(NULL, 0, t->buffer, 4 * bounded_length((length + 3) / 4, SUMMED_BYTES / 4), t->sum);
+	t->sum = csum_diff(nullptr, 0, t->buffer, 4 * bounded_length((length + 3) / 4, SUMMED_BYTES / 4), t->sum);
 	return 1;
 }
 
@@ -239,7 +239,7 @@ INLINE int split(struct __sk_buff *skb, const struct scratch *s)
 	if (is_segment && skb->gso_size) {
 		if (shrink_segments(skb) || shrink_segments(skb) || shrink_segments(skb))
 			return drop(TOO_BIG);
-		return redirect_neigh(s->hop.ifindex, NULL, 0, 0);
+		return redirect_neigh(s->hop.ifindex, nullptr, 0, 0);
 	}
 	if (begin_split(skb))
 		return drop(MALFORMED);

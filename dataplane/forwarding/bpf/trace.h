@@ -7,7 +7,7 @@ enum { MAX_TRACES = 8, COUNTER_BITS = 64 };
 enum trace_flag { TRACE_TCP = 1, TRACE_UDP = 2, TRACE_PORTLESS = 4, TRACE_DATA = 8 };
 /* Continues `enum packet_kind`. */
 enum { INVALID_HEADERS = 4 };
-_Static_assert((int)COUNTERS <= COUNTER_BITS, "trace_event.counters has a bit for each");
+static_assert((int)COUNTERS <= COUNTER_BITS, "trace_event.counters has a bit for each");
 
 struct trace_filter {
 	union address client, mask, to;

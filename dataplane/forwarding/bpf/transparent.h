@@ -75,7 +75,7 @@ GLOBAL int route_onward(struct __sk_buff *skb)
 		return drop(TOO_BIG);
 	if (set_ttl(skb, s, (s->packet.ttl <= MAX_RING_TTL ? MIN_ENDPOINT_TTL : s->packet.ttl) - 1))
 		return drop(MALFORMED);
-	return redirect_neigh(s->hop.ifindex, NULL, 0, 0);
+	return redirect_neigh(s->hop.ifindex, nullptr, 0, 0);
 }
 
 /* Passes `scratch.packet` to the next node of the ring of the endpoint `scratch.key`. Returns ORDINARY if all have seen it. */

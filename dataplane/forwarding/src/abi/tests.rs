@@ -91,11 +91,11 @@ fn layouts_and_constants_match_the_program() {
     }
     let program = concat!(env!("CARGO_MANIFEST_DIR"), "/bpf/forward.c");
     let mut compiler = Command::new("cc");
-    compiler.args(["-fsyntax-only", "-w", "-include", program, "-xc", "-"]);
+    compiler.args(["-std=gnu23", "-fsyntax-only", "-w", "-include", program, "-xc", "-"]);
     let mut compiler = compiler.stdin(Stdio::piped()).spawn().expect("a C compiler");
     for claim in claims {
         let input = compiler.stdin.as_mut().expect("a pipe");
-        writeln!(input, "_Static_assert({claim}, {claim:?});").expect("the compiler reads");
+        writeln!(input, "static_assert({claim}, {claim:?});").expect("the compiler reads");
     }
     assert!(compiler.wait().expect("it exits").success());
 }
