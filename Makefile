@@ -54,7 +54,7 @@ test-upgrade: ## Upgrade a real cluster from the last release, built from git or
 test-ansible: ## As root: lint the Ansible role, and run it against containers with systemd and SSH (docs/start/ansible.md)
 	@PART=ansible scripts/test-all.sh
 
-test-keycloak: ## Single sign-on against Keycloak, which Maven downloads; needs Java 17 (docs/tasks/sso.md)
+test-keycloak: ## Single sign-on against Keycloak, which Maven downloads; needs Java 25 (docs/tasks/sso.md)
 	@scripts/test-keycloak.sh
 
 soak: ## As root: the long versions of the tests; takes STEPS (scripts/soak.sh)

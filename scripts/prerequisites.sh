@@ -13,7 +13,7 @@ have git || { missing+=(git); packages+=(git); }
 have make || { missing+=(make); packages+=(make); }
 have cc || { missing+=("a C compiler"); packages+=(gcc libc6-dev); }
 node=$(node --version 2>/dev/null | sed -n 's/^v\([0-9]*\)\..*/\1/p') || true
-[[ ${node:-0} -ge 20 ]] || missing+=("Node 20 or newer${node:+ (found $node)}")
+[[ ${node:-0} -ge 26 ]] || missing+=("Node 26 or newer${node:+ (found $node)}")
 have npm || missing+=(npm)
 
 if have cargo && have rustc; then
@@ -31,7 +31,7 @@ if [[ ${#missing[@]} -gt 0 ]]; then
     [[ ${#packages[@]} -gt 0 ]] &&
       echo "  apt-get update && apt-get install -y --no-install-recommends ${packages[*]}"
     [[ "${missing[*]}" == *Node* || "${missing[*]}" == *npm* ]] &&
-      echo "  Node and npm: https://nodejs.org; Debian 13 and newer have them: apt-get install -y --no-install-recommends nodejs npm"
+      echo "  Node and npm: https://nodejs.org"
     [[ "${missing[*]}" == *Rust* ]] && echo "  Rust: https://rustup.rs, then: rustup default stable"
   } >&2
   exit 1

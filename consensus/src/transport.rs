@@ -20,6 +20,7 @@ pub(crate) mod addresses;
 pub(crate) mod append;
 pub(crate) mod authentication;
 mod channel;
+pub(crate) mod election;
 mod handshake_limit;
 mod level;
 pub(crate) mod network;

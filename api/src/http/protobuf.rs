@@ -125,14 +125,14 @@ fn value(field: &Field, scalar: Scalar<'_>) -> Result<Option<Value>, ProtobufErr
     Ok(match (&field.kind, scalar) {
         (Kind::Text, Scalar::Bytes(bytes)) => {
             let text = std::str::from_utf8(bytes).map_err(|_| expects("UTF-8 text"))?;
-            Some(Value::from(text)).filter(|_| keep_zero || !text.is_empty())
+            (keep_zero || !text.is_empty()).then(|| Value::from(text))
         }
         (Kind::Integer, Scalar::Varint(number)) => {
             // Negative numbers are written as the 64 bits of their two's complement.
             let number = number.cast_signed();
-            Some(Value::from(number)).filter(|_| keep_zero || number != 0)
+            (keep_zero || number != 0).then(|| Value::from(number))
         }
-        (Kind::Boolean, Scalar::Varint(number)) => Some(Value::from(number != 0)).filter(|_| keep_zero || number != 0),
+        (Kind::Boolean, Scalar::Varint(number)) => (keep_zero || number != 0).then_some(Value::Bool(number != 0)),
         (Kind::Message(table), Scalar::Bytes(bytes)) => Some(message(bytes, table)?)
             .filter(|inner| keep_zero || inner.as_object().is_some_and(|fields| !fields.is_empty())),
         (Kind::TextMap, Scalar::Bytes(bytes)) => {
@@ -161,9 +161,9 @@ fn value(field: &Field, scalar: Scalar<'_>) -> Result<Option<Value>, ProtobufErr
             let number = parts["intVal"].as_i64().unwrap_or_default();
             let text = parts["strVal"].as_str().unwrap_or_default();
             if is_text {
-                Some(Value::from(text)).filter(|_| !text.is_empty())
+                (!text.is_empty()).then(|| Value::from(text))
             } else {
-                Some(Value::from(number)).filter(|_| number != 0)
+                (number != 0).then(|| Value::from(number))
             }
         }
         (

@@ -2,12 +2,12 @@
 //!
 //! They offer only TLS 1.3, X25519 and AES-128-GCM, so every proxy does the same cryptography.
 use crate::args::Args;
-use crate::meter::{now_ns, Hist, Meter};
+use crate::meter::{Hist, Meter, now_ns};
 use crate::sni::AnyCert;
 use crate::socket::*;
 use crate::tcp::say;
 use rustls::client::Resumption;
-use rustls::crypto::{ring, CryptoProvider};
+use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, HandshakeKind, StreamOwned};
 use std::collections::VecDeque;

@@ -1,6 +1,6 @@
 //! UDP clients: udp-rr (closed loop over many flows), udp-crr (a flow per request), udp-flood (fixed offered load), check-udp.
 use crate::args::Args;
-use crate::meter::{now_ns, Hist, Meter};
+use crate::meter::{Hist, Meter, now_ns};
 use crate::socket::*;
 use crate::tcp::say;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -278,11 +278,7 @@ pub fn check(a: &Args) {
             Ok(r) => format!("{n} bytes came back as {r} or altered"),
             Err(e) => format!("{n} bytes: {e}"),
         };
-        if n == 0 || n > 1472 {
-            notes.push(e)
-        } else {
-            bad.push(e)
-        }
+        if n == 0 || n > 1472 { notes.push(e) } else { bad.push(e) }
     }
     say(&format!(
         "{{\"ok\":{},\"errors\":{:?},\"notes\":{:?}}}",

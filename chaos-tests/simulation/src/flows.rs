@@ -185,7 +185,7 @@ impl Flows {
     /// The endpoint of a client's flow, unless that endpoint has been removed.
     pub(crate) fn endpoint_of(&self, client: usize) -> Option<SocketAddr> {
         let record = self.records.get(&client)?;
-        Some(record.endpoint).filter(|_| record.flow.state() != State::Removed)
+        (record.flow.state() != State::Removed).then_some(record.endpoint)
     }
 
     /// Handles a client's datagram, and returns the endpoint that gets it.
@@ -358,7 +358,7 @@ impl Flows {
     fn needs_pin(&self, client: usize) -> bool {
         let needs = || {
             let record = self.records.get(&client)?;
-            let endpoint = Some(record.endpoint).filter(|_| record.flow.state() != State::Removed)?;
+            let endpoint = (record.flow.state() != State::Removed).then_some(record.endpoint)?;
             let pool = self.pool.as_ref()?;
             let is_disputed = pool.entry(endpoint).is_some() && self.pins.is_disputed(&self.key(client)?, endpoint);
             Some(is_disputed || pool.needs_pin(KeyKind::Flow, self.hash(client)?, endpoint))

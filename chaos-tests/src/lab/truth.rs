@@ -78,7 +78,8 @@ fn completed<'a>(clients: &'a Clients, closed: &'a [Value]) -> impl Iterator<Ite
             .as_str()?
             .parse::<jiff::Timestamp>()
             .ok()?;
-        (SystemTime::from(closed_at) + Duration::from_secs(1) >= client.opened).then_some((session, client))
+        let closed_at = SystemTime::UNIX_EPOCH + Duration::from_millis(closed_at.as_millisecond().try_into().ok()?);
+        (closed_at + Duration::from_secs(1) >= client.opened).then_some((session, client))
     })
 }
 

@@ -58,7 +58,7 @@ impl Group {
             leader: metrics.id,
             changing: membership.get_joint_config().len() > 1,
             voters: membership.voter_ids().collect(),
-            learners: membership.learner_ids().collect(),
+            learners: membership.non_write_voter_ids().collect(),
             matched: replication
                 .filter_map(|(node, log_id)| Some((*node, (*log_id)?.index)))
                 .collect(),

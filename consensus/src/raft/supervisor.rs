@@ -216,23 +216,18 @@ impl Supervisor {
         let Some(running) = self.context.raft.running() else {
             return Some("Raft is not running".to_owned());
         };
-        // Unlike the full metrics, server metrics do not change on every tick. The channel closes when Raft stops.
+        // Unlike the full metrics, server metrics do not change with every heartbeat. The channel closes when Raft stops.
         let mut watched = running.raft.server_metrics();
         loop {
-            let (is_alone, follows, group) = {
+            let (is_alone, group) = {
                 let metrics = watched.borrow_watched();
                 let group = metrics.membership_config.nodes().map(|(node, _)| *node).collect();
-                (is_sole_member(&metrics), metrics.state.is_follower(), group)
+                (is_sole_member(&metrics), group)
             };
-            // openraft ticks five times for each heartbeat. A follower needs that only when an election comes near.
-            let timeout = self.context.config.tuning.election_timeout_min / 2;
-            let silence = self.context.contact.since_append().filter(|_| follows);
-            let rest = silence.and_then(|silence| timeout.checked_sub(silence));
-            running.raft.runtime_config().tick(!is_alone && rest.is_none());
+            running.raft.runtime_config().tick(!is_alone);
             self.context.trust.follow_group(group);
             tokio::select! {
                 _ = stopping.wait_for(|stopping| *stopping) => return None,
-                () = tokio::time::sleep(rest.unwrap_or(timeout)), if follows => {}
                 changed = watched.changed() => if changed.is_err() {
                     let ended = running.metrics().running_state.err();
                     return Some(ended.map_or_else(|| "Raft has stopped".to_owned(), |fatal| fatal.to_string()));
@@ -277,7 +272,7 @@ enum Ended {
     Suspend(Suspension),
 }
 
-/// Whether the node is the leader and the only member. It then needs no heartbeats or elections, so ticks can stop.
+/// Whether the node is the leader and the only member. It then needs no heartbeat timer.
 fn is_sole_member(metrics: &RaftServerMetrics) -> bool {
     metrics.state.is_leader() && metrics.membership_config.nodes().count() == 1
 }

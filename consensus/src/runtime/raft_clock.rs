@@ -100,6 +100,14 @@ impl openraft::Instant for RaftInstant {
         let clock = clock();
         RaftInstant(clock.read(Instant::now()))
     }
+
+    fn checked_add(&self, duration: Duration) -> Option<RaftInstant> {
+        self.0.checked_add(duration).map(RaftInstant)
+    }
+
+    fn checked_sub(&self, duration: Duration) -> Option<RaftInstant> {
+        self.0.checked_sub(duration).map(RaftInstant)
+    }
 }
 
 impl RaftInstant {

@@ -19,7 +19,7 @@ openraft::declare_raft_types!(
 );
 
 pub(crate) type Entry = openraft::type_config::alias::EntryOf<Types>;
-pub(crate) type EntryPayload = openraft::EntryPayload<Payload, u64, BasicNode>;
+pub(crate) type EntryPayload = openraft::EntryPayload<Payload, Membership>;
 pub(crate) type LeaderId = RaftLeaderId<u64, u64>;
 pub(crate) type LogId = openraft::LogId<LeaderId>;
 pub(crate) type Vote = openraft::Vote<LeaderId>;

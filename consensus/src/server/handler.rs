@@ -8,7 +8,7 @@ use guideway_identity::{Joiner, Validity};
 use guideway_plan::digest::Digest;
 use guideway_state::admin_request::Act;
 use guideway_state::{Command, Outcome};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
 use rustls_pki_types::UnixTime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -26,6 +26,7 @@ use crate::runtime::{clock, metrics};
 use crate::server::admin::Admin;
 use crate::server::rpc::ApplicationRpc;
 use crate::transport::authentication::{Caller, MemberList, RemotePeer};
+use crate::transport::election::VoteRequest;
 use crate::transport::snapshot::{Frames, Preamble};
 use crate::transport::{Call, Levels, Reply, Service, append};
 
@@ -82,10 +83,10 @@ impl Handler {
             return Reply::unavailable(self.context.applied.named(&full));
         }
         let response = running.raft.append_entries(request).await;
-        if response.as_ref().is_ok_and(AppendEntriesResponse::is_success) {
+        if response.as_ref().is_ok_and(Result::is_ok) {
             self.context.contact.record_append();
         }
-        raft_reply(response)
+        raft_reply(response.map(append::Response::from))
     }
 
     async fn handle_join(&self, remote: &RemotePeer, request: JoinRequest) -> JoinResponse {
@@ -285,12 +286,12 @@ impl Service for Handler {
 async fn raft_call(running: &Running, call: Call, body: Bytes) -> Reply {
     let raft = &running.raft;
     match call {
-        Call::Vote => match read::<VoteRequest<Types>>(&body) {
-            Ok(request) => raft_reply(raft.vote(request).await),
+        Call::Vote => match read::<VoteRequest>(&body) {
+            Ok(request) => raft_reply(raft.vote(request.for_voter(running.metrics().vote)).await),
             Err(reply) => reply,
         },
-        Call::PreVote => match read::<VoteRequest<Types>>(&body) {
-            Ok(request) => raft_reply(raft.pre_vote(request).await),
+        Call::PreVote => match read::<VoteRequest>(&body) {
+            Ok(request) => raft_reply(raft.pre_vote(request.for_voter(running.metrics().vote)).await),
             Err(reply) => reply,
         },
         _ => match read::<TransferLeaderRequest<Types>>(&body) {

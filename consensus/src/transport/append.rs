@@ -1,4 +1,4 @@
-//! Wire format of append requests. Entries use their stored encoding.
+//! Wire format of append calls. The response is JSON, and the entries of a request use their stored encoding.
 //!
 //! ```text
 //! version  vote  previous entry  commit  count  records
@@ -7,6 +7,8 @@
 //! A vote is term, node and whether it is committed; an entry's identity is whether there is one, term, node and index.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use openraft::raft::AppendResult;
+use serde::{Deserialize, Serialize};
 
 use crate::runtime::raft_types::{LeaderId, LogId, Types, Vote};
 use crate::store::record::{self, RecordError};
@@ -27,6 +29,27 @@ pub(crate) enum AppendError {
     Record { number: u32, source: RecordError },
     #[error("entry {number} of the append request has index {found}, expected {wanted}")]
     Order { number: u32, found: u64, wanted: u64 },
+}
+
+/// A follower's response to an append request.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Response {
+    /// Its log matches the leader's up to the request's last entry.
+    Success,
+    /// Its log lacks the request's previous entry.
+    Conflict,
+    /// It has voted for a later leader.
+    HigherVote(Vote),
+}
+
+impl From<AppendResult<Types>> for Response {
+    fn from(result: AppendResult<Types>) -> Response {
+        match result {
+            Ok(_) => Response::Success,
+            Err(openraft::raft::AppendError::Conflict { .. }) => Response::Conflict,
+            Err(openraft::raft::AppendError::HigherVote(vote)) => Response::HigherVote(vote),
+        }
+    }
 }
 
 /// Encodes an append request.

@@ -1,7 +1,7 @@
 //! The calls that openraft makes.
 //!
-//! openraft times out heartbeats and votes itself. Appends get a longer timeout, so that a follower's slow disk is not
-//! mistaken for a lost request.
+//! Votes have the timeout that openraft asks for. Appends and heartbeats get a longer one, so that a follower's slow disk
+//! is not mistaken for a lost request.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError
 use openraft::impls::BasicNode;
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
 use openraft::{AnyError, OptionalSend};
@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use super::peers::Target;
 use super::reversion::Reversions;
 use super::snapshot::{self, Preamble};
-use super::{Call, CallError, Peers, append};
+use super::{Call, CallError, Peers, append, election};
 use crate::runtime::raft_clock;
 use crate::runtime::raft_types::{Types, Vote};
 use crate::store::StoredSnapshot;
@@ -103,7 +103,7 @@ impl RaftNetworkV2<Types> for Client {
         &mut self,
         request: AppendEntriesRequest<Types>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let body = append::encode(&request);
         let timeout = APPEND_TIMEOUT + *self.network.extra_timeout.borrow();
         let reversions = &self.network.reversions;
@@ -114,15 +114,15 @@ impl RaftNetworkV2<Types> for Client {
             .call_bytes(&self.target(), Call::Append, body, timeout)
             .await;
         let response = reply.map_err(rpc_error)?;
-        let previous = request.prev_log_id.map(|id| id.index);
-        let last = request.entries.last().map(|entry| entry.log_id.index).or(previous);
-        let is_admitted = match &response {
-            AppendEntriesResponse::Success => reversions.accept(sent, last),
-            AppendEntriesResponse::PartialSuccess(id) => reversions.accept(sent, id.map(|id| id.index)),
-            AppendEntriesResponse::Conflict => reversions.conflict(sent, previous, Instant::now()),
-            AppendEntriesResponse::HigherVote(_) => true,
+        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        let admitted = match response {
+            append::Response::Success => reversions.accept(sent, last.map(|id| id.index)).then_some(Ok(last)),
+            append::Response::Conflict => (request.prev_log_id)
+                .filter(|previous| reversions.conflict(sent, previous.index, Instant::now()))
+                .map(|log_id| Err(AppendError::Conflict { log_id, hint: None })),
+            append::Response::HigherVote(vote) => Some(Err(AppendError::HigherVote(vote))),
         };
-        is_admitted.then_some(response).ok_or_else(reverted)
+        admitted.ok_or_else(reverted)
     }
 
     async fn vote(
@@ -130,7 +130,8 @@ impl RaftNetworkV2<Types> for Client {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.call(Call::Vote, &request, &option).await
+        self.call(Call::Vote, &election::VoteRequest::from(request), &option)
+            .await
     }
 
     async fn pre_vote(
@@ -138,7 +139,8 @@ impl RaftNetworkV2<Types> for Client {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.call(Call::PreVote, &request, &option).await
+        self.call(Call::PreVote, &election::VoteRequest::from(request), &option)
+            .await
     }
 
     async fn full_snapshot(

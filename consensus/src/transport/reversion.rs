@@ -61,9 +61,9 @@ impl Reversions {
     }
 
     /// The follower lacks the entry at `index`. Returns whether Raft may see the response.
-    pub(crate) fn conflict(&self, sent: Sent, index: Option<u64>, now: Instant) -> bool {
+    pub(crate) fn conflict(&self, sent: Sent, index: u64, now: Instant) -> bool {
         self.update(sent, |follower| {
-            if index <= sent.matched.min(follower.matched) {
+            if Some(index) <= sent.matched.min(follower.matched) {
                 follower.reverted.get_or_insert(now);
             }
         })
@@ -119,16 +119,13 @@ mod tests {
     fn is_readmitted(voters: u64, answering: &[u64], later: Duration) -> bool {
         let (reversions, now) = (Reversions::default(), Instant::now());
         assert!(reversions.accept(reversions.send(2, 7, now), Some(9)));
-        assert!(!reversions.conflict(reversions.send(2, 7, now), Some(9), now));
+        assert!(!reversions.conflict(reversions.send(2, 7, now), 9, now));
         assert!(!reversions.accept(reversions.send(2, 7, now + later), Some(3)));
         for node in answering {
             assert!(reversions.accept(reversions.send(*node, 7, now + later), Some(9)));
         }
         let is_readmitted = reversions.readmit(&(1..=voters).collect(), TIMEOUT) == [2];
-        assert_eq!(
-            reversions.conflict(reversions.send(2, 7, now), Some(9), now),
-            is_readmitted
-        );
+        assert_eq!(reversions.conflict(reversions.send(2, 7, now), 9, now), is_readmitted);
         is_readmitted
     }
 
@@ -157,12 +154,9 @@ mod tests {
         let (reversions, now) = (Reversions::default(), Instant::now());
         let overtaken = reversions.send(2, 7, now);
         assert!(reversions.accept(reversions.send(2, 7, now), Some(9)));
-        assert!(reversions.conflict(overtaken, Some(5), now), "sent before the match");
-        assert!(reversions.conflict(reversions.send(2, 7, now), Some(10), now));
-        assert!(
-            reversions.conflict(reversions.send(2, 8, now), Some(9), now),
-            "a new term"
-        );
+        assert!(reversions.conflict(overtaken, 5, now), "sent before the match");
+        assert!(reversions.conflict(reversions.send(2, 7, now), 10, now));
+        assert!(reversions.conflict(reversions.send(2, 8, now), 9, now), "a new term");
         assert!(reversions.excluded().is_empty());
     }
 }

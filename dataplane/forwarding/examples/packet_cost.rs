@@ -112,7 +112,7 @@ impl Program {
         for (name, entries) in [("flows", 1 << 18), ("timings", 1 << 18), ("flow_index", 1 << 19)] {
             loader.map_max_entries(name, entries);
         }
-        let mut object = loader.btf(None).load(&fs::read(path)?)?;
+        let mut object = loader.load(&fs::read(path)?)?;
         for name in ["forward", "control"] {
             <&mut SchedClassifier>::try_from(object.program_mut(name).ok_or(name)?)?.load()?;
         }
@@ -122,7 +122,7 @@ impl Program {
             min_mtu: 1500,
             ..abi::Config::default()
         };
-        Array::try_from(object.take_map(".data.config").ok_or("config")?)?.set(0, config, 0)?;
+        Array::try_from(object.take_map(".data.config").ok_or("config")?)?.set(0, &config, 0)?;
         Ok(Program { object })
     }
 
@@ -142,7 +142,7 @@ impl Program {
             return Ok(());
         };
         let mut hops = HashMap::<_, abi::Address, Hop>::try_from(self.object.map_mut("hops").ok_or("hops")?)?;
-        hops.insert(abi::address(server.ip()), Hop::new(2, Some(server.ip())), 0)?;
+        hops.insert(&abi::address(server.ip()), &Hop::new(2, Some(server.ip())), 0)?;
         let tuple = if case.protocol == TCP { Tuple::tcp } else { Tuple::udp };
         let operation = Operation {
             code: Code::Install as u32,

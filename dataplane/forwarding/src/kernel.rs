@@ -269,7 +269,7 @@ impl Kernel {
             sequence,
             ..self.state()
         };
-        self.state.set(0, state, 0)
+        self.state.set(0, &state, 0)
     }
 
     /// Slots from here on have never been used.
@@ -320,7 +320,6 @@ impl Kernel {
 fn load_object(slots: u32) -> Result<Ebpf, LoadError> {
     let scaled = |entries: u32| if slots > 1 { entries } else { 1 };
     let mut object = EbpfLoader::new()
-        .btf(None)
         .verifier_log_level(VerifierLogLevel::STATS)
         .map_max_entries("flows", slots)
         .map_max_entries("timings", slots)

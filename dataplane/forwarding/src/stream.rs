@@ -124,8 +124,9 @@ pub(crate) fn encode(message: &impl Serialize, flows: &[Flow]) -> Vec<u8> {
 
 pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<(T, Vec<Flow>)> {
     let (message, rest) = postcard::take_from_bytes(bytes.strip_prefix(&[VERSION])?).ok()?;
-    let flows = rest.chunks_exact(size_of::<Flow>());
-    (flows.remainder().is_empty()).then(|| (message, flows.map(bytemuck::pod_read_unaligned).collect()))
+    let (flows, remainder) = rest.as_chunks::<{ size_of::<Flow>() }>();
+    let flows = flows.iter().map(|flow| bytemuck::pod_read_unaligned(flow));
+    remainder.is_empty().then(|| (message, flows.collect()))
 }
 
 /// Prefixes a message with the [`Extension`] of each of its statuses, unless all are empty.

@@ -70,10 +70,10 @@ impl Netlink {
         })?;
         for route in &mut routes {
             // The other flags are the kernel's own, and it refuses a request that has them.
-            route.header.flags &= RouteFlags::Onlink;
+            route.header.flags &= RouteFlags::OnLink;
             for attribute in &mut route.attributes {
                 if let RouteAttribute::MultiPath(hops) = attribute {
-                    hops.iter_mut().for_each(|hop| hop.flags &= RouteNextHopFlags::Onlink);
+                    hops.iter_mut().for_each(|hop| hop.flags &= RouteNextHopFlags::OnLink);
                 }
             }
         }

@@ -43,9 +43,9 @@ impl Netlink {
     /// The tc filters at an interface's ingress or egress.
     pub fn filters(&self, interface: u32, is_egress: bool) -> io::Result<Vec<Filter>> {
         let mut filters = Vec::new();
-        let request = RouteNetlinkMessage::GetTrafficFilter(at_hook(interface, is_egress));
+        let request = RouteNetlinkMessage::GetFilter(at_hook(interface, is_egress));
         self.request(request, NLM_F_DUMP, |message| {
-            if let RouteNetlinkMessage::NewTrafficFilter(message) = message {
+            if let RouteNetlinkMessage::NewFilter(message) = message {
                 filters.push(Filter::parse(message));
             }
         })?;
@@ -57,26 +57,22 @@ impl Netlink {
         let mut request = at_hook(interface, is_egress);
         request.header.info = u32::from(filter.priority) << 16;
         request.header.handle = TcHandle::from(u32::from(filter.handle));
-        self.request(RouteNetlinkMessage::DelTrafficFilter(request), NLM_F_ACK, drop)
+        self.request(RouteNetlinkMessage::DelFilter(request), NLM_F_ACK, drop)
     }
 
     /// Adds the qdisc as Guideway's. Fails if the interface has one.
     pub fn add_clsact(&self, interface: u32) -> io::Result<()> {
         let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL;
-        self.request(RouteNetlinkMessage::NewQueueDiscipline(qdisc(interface)), flags, drop)?;
-        self.request(RouteNetlinkMessage::NewTrafficChain(own_chain(interface)), flags, drop)
+        self.request(RouteNetlinkMessage::NewQdisc(qdisc(interface)), flags, drop)?;
+        self.request(RouteNetlinkMessage::NewChain(own_chain(interface)), flags, drop)
     }
 
     /// Deletes a qdisc of [`Netlink::add_clsact`]. If it has filters, it is left to the program that has added those.
     pub fn remove_own_clsact(&self, interface: u32) -> io::Result<()> {
-        let unmark = RouteNetlinkMessage::DelTrafficChain(own_chain(interface));
+        let unmark = RouteNetlinkMessage::DelChain(own_chain(interface));
         let is_own = self.request(unmark, NLM_F_ACK, drop).is_ok();
         if is_own && self.filters(interface, false)?.is_empty() && self.filters(interface, true)?.is_empty() {
-            self.request(
-                RouteNetlinkMessage::DelQueueDiscipline(qdisc(interface)),
-                NLM_F_ACK,
-                drop,
-            )?;
+            self.request(RouteNetlinkMessage::DelQdisc(qdisc(interface)), NLM_F_ACK, drop)?;
         }
         Ok(())
     }
@@ -85,10 +81,7 @@ impl Netlink {
 fn qdisc(interface: u32) -> TcMessage {
     let mut message = TcMessage::with_index(interface.cast_signed());
     message.header.parent = TcHandle::CLSACT;
-    message.header.handle = TcHandle {
-        minor: 0,
-        ..TcHandle::CLSACT
-    };
+    message.header.handle = TcHandle::new(TcHandle::CLSACT.major, 0);
     message.attributes.push(TcAttribute::Kind("clsact".to_owned()));
     message
 }
@@ -100,10 +93,7 @@ fn at_hook(interface: u32, is_egress: bool) -> TcMessage {
     } else {
         TcHandle::MIN_INGRESS
     };
-    message.header.parent = TcHandle {
-        minor,
-        ..TcHandle::CLSACT
-    };
+    message.header.parent = TcHandle::new(TcHandle::CLSACT.major, minor);
     message
 }
 

@@ -15,7 +15,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use netlink_packet_core::{
-    NLM_F_ACK, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NetlinkBuffer, NetlinkMessage, NetlinkPayload,
+    Emitable, NLM_F_ACK, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NetlinkBuffer, NetlinkMessage, NetlinkPayload,
 };
 use netlink_packet_route::address::{AddressAttribute, AddressMessage};
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteType, RouteVia};
@@ -207,9 +207,8 @@ impl Netlink {
     ) -> io::Result<()> {
         let mut message = NetlinkMessage::from(request);
         message.header.flags = NLM_F_REQUEST | flags;
-        message.finalize();
-        let mut buffer = vec![0; message.buffer_len()];
-        message.serialize(&mut buffer);
+        let mut buffer = Vec::new();
+        message.emit(&mut buffer).map_err(io::Error::other)?;
         rustix::net::sendto(&self.0, &buffer, SendFlags::empty(), &SocketAddrNetlink::new(0, 0))?;
         let (mut buffer, mut is_interrupted) = (vec![0; RESPONSE_BYTES], false);
         loop {
@@ -217,8 +216,7 @@ impl Netlink {
             let (length, _) = rustix::net::recv(&self.0, &mut buffer[..], RecvFlags::DONTWAIT)?;
             let mut rest = &buffer[..length];
             while let Some(length) = rest.first_chunk().map(|length| u32::from_ne_bytes(*length) as usize) {
-                is_interrupted |=
-                    NetlinkBuffer::new_checked(rest).is_ok_and(|message| message.flags() & NLM_F_DUMP_INTR != 0);
+                is_interrupted |= NetlinkBuffer::new(rest).is_ok_and(|message| message.flags() & NLM_F_DUMP_INTR != 0);
                 // A message with attributes that the library does not know is skipped.
                 match NetlinkMessage::<RouteNetlinkMessage>::deserialize(rest).map(|message| message.payload) {
                     Ok(NetlinkPayload::InnerMessage(message)) => {
@@ -226,7 +224,7 @@ impl Netlink {
                             return Ok(());
                         }
                     }
-                    Ok(NetlinkPayload::Error(error)) if error.code.is_some() => return Err(error.to_io()),
+                    Ok(NetlinkPayload::Error(error)) if !error.is_ack() => return Err(error.to_io()),
                     Ok(NetlinkPayload::Done(_)) if is_interrupted => return Err(io::ErrorKind::Interrupted.into()),
                     Ok(NetlinkPayload::Error(_) | NetlinkPayload::Done(_)) => return Ok(()),
                     Ok(_) | Err(_) => {}

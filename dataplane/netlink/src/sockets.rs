@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::fd::OwnedFd;
 
-use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR};
+use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST};
 use rustix::net::netlink::{self, SocketAddrNetlink};
 use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
 
@@ -84,7 +84,7 @@ impl TcpSocket {
     fn parse(message: &[u8]) -> Option<TcpSocket> {
         let (header, rest) = message.split_first_chunk::<HEADER_BYTES>()?;
         let ([family, state, ..], rest) = rest.split_first_chunk::<4>()?;
-        let is_socket = !matches!(u16::from_ne_bytes([header[4], header[5]]), NLMSG_DONE | NLMSG_ERROR);
+        let is_socket = u16::from_ne_bytes([header[4], header[5]]) == SOCK_DIAG_BY_FAMILY;
         let id = *rest.first_chunk().filter(|_| is_socket)?;
         Some(TcpSocket {
             family: *family,

@@ -52,7 +52,7 @@ impl RecvBatch {
 
     /// Receives up to one batch; returns the number of messages.
     pub(crate) fn receive(&mut self, socket: &OwnedFd) -> Result<usize, Errno> {
-        let buffers = self.bytes.chunks_exact_mut(STRIDE);
+        let buffers = self.bytes.as_chunks_mut::<STRIDE>().0.iter_mut();
         let addresses = self.names.iter_mut().zip(&mut self.controls);
         let messages = self.vectors.iter_mut().zip(&mut self.headers);
         for ((buffer, (name, control)), (vector, header)) in buffers.zip(addresses).zip(messages) {

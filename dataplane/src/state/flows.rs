@@ -49,8 +49,8 @@ impl Udp {
 
 fn random_seed() -> Seed {
     let mut seed = [0; 16];
-    for (number, half) in seed.chunks_exact_mut(8).enumerate() {
-        half.copy_from_slice(&RandomState::new().hash_one(number).to_ne_bytes());
+    for (number, half) in seed.as_chunks_mut().0.iter_mut().enumerate() {
+        *half = RandomState::new().hash_one(number).to_ne_bytes();
     }
     Seed(seed)
 }

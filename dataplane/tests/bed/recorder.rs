@@ -72,15 +72,15 @@ impl Recorder for &'static TestRecorder {
     fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
 
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-        Counter::from_arc(Arc::clone(lock(&self.counters).entry(name(key)).or_default()))
+        Counter::from(Arc::clone(lock(&self.counters).entry(name(key)).or_default()))
     }
 
     fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
-        Gauge::from_arc(Arc::clone(lock(&self.gauges).entry(name(key)).or_default()))
+        Gauge::from(Arc::clone(lock(&self.gauges).entry(name(key)).or_default()))
     }
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
-        Histogram::from_arc(Arc::clone(lock(&self.histograms).entry(name(key)).or_default()))
+        Histogram::from(Arc::clone(lock(&self.histograms).entry(name(key)).or_default()))
     }
 }
 

@@ -55,7 +55,7 @@ struct Target {
 /// Runs until it is dropped.
 pub(crate) async fn run(consensus: Consensus, data_path: DataPath, blocked: watch::Sender<BlockedPorts>) {
     let (client, mut targets) = (RpcClient::new(consensus.clone()), BTreeMap::<Port, Target>::new());
-    for round in 0_u64.. {
+    for round in 0..=u64::MAX {
         let (state, plan) = (data_path.state(), data_path.plan());
         let peer = next_live_node(&state, consensus.node_id());
         let wanted = peer

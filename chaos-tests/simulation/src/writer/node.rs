@@ -172,7 +172,7 @@ impl Node {
         }
         if serves {
             let is_isolated = millis < log.hosts[self.number].isolated_until;
-            (self.prober).tick(&self.applied.state, Some(servers).filter(|_| !is_isolated), now);
+            (self.prober).tick(&self.applied.state, (!is_isolated).then_some(servers), now);
         }
         if millis.is_multiple_of(REPORT_INTERVAL_MS) {
             self.report(log);

@@ -40,7 +40,8 @@ impl BypassProbes {
             repairs += u64::from(lost == REPAIR_AFTER && attachments.move_first(&mut program.kernel, index));
             let socket = SocketAddr::new(address, inputs.config.port);
             let frame = [&packets::reset(socket, socket, 0, None)[..], &index.to_ne_bytes()].concat();
-            if program.kernel.pending_probes.insert(index, 0, 0).is_ok() && program.kernel.run("probe", &frame).is_ok()
+            if program.kernel.pending_probes.insert(&index, &0, 0).is_ok()
+                && program.kernel.run("probe", &frame).is_ok()
             {
                 self.0.insert(index, lost);
             }

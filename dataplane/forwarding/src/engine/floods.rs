@@ -236,7 +236,7 @@ impl Floods {
         let epoch = cookies::epoch(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
         if self.keys != Some((secret, epoch)) {
             for epoch in [epoch.wrapping_sub(1), epoch] {
-                (program.kernel.cookie_keys).set(u32::from(epoch % 2 == 1), cookies::key(&secret, epoch), 0)?;
+                (program.kernel.cookie_keys).set(u32::from(epoch % 2 == 1), &cookies::key(&secret, epoch), 0)?;
             }
             self.keys = Some((secret, epoch));
         }

@@ -32,7 +32,11 @@ impl Inputs {
     /// The ports of a listener's address that this node allocates: all if it is the only holder, and else its share.
     pub(super) fn nat_ports(&self, address: IpAddr) -> Option<PortSpan> {
         let services = self.services.as_ref().filter(|_| self.is_listener_source(address))?;
-        let taken = || services.ports(address).chain([self.config.port..=self.config.port]);
+        let taken = || {
+            services
+                .ports(address)
+                .chain(std::iter::once(self.config.port..=self.config.port))
+        };
         let mut known = services.free_ports.lock().unwrap_or_else(PoisonError::into_inner);
         let all = *known.entry(address).or_insert_with(|| longest_gap(taken().collect()));
         let (rank, members) = if self.is_sole_holder(address) {
@@ -119,12 +123,12 @@ mod tests {
     #[test]
     fn nat_ports_avoid_every_listener() {
         for (taken, expected) in [
-            (vec![443..=443], (1024, 64_512)),
-            (vec![7446..=7446, 5432..=5432], (7447, 58_089)),
-            (vec![30_000..=65_535, 40_000..=40_000, 1000..=1999], (2000, 28_000)),
-            (vec![1..=65_535], (0, 0)),
+            (vec![(443, 443)], (1024, 64_512)),
+            (vec![(7446, 7446), (5432, 5432)], (7447, 58_089)),
+            (vec![(30_000, 65_535), (40_000, 40_000), (1000, 1999)], (2000, 28_000)),
+            (vec![(1, 65_535)], (0, 0)),
         ] {
-            let gap = longest_gap(taken);
+            let gap = longest_gap(taken.into_iter().map(|(first, last)| first..=last).collect());
             assert_eq!((gap.first, gap.count), expected);
         }
     }

@@ -23,7 +23,7 @@ impl Program {
                 list.addresses[place] = abi::address(*address);
                 list.count += 1;
             }
-            self.kernel.local_endpoints.set(index, list, 0)?;
+            self.kernel.local_endpoints.set(index, &list, 0)?;
         }
         self.local_delivery.set_endpoints(&self.routes.netlink, wanted);
         Ok(())

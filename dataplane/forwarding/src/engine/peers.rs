@@ -445,7 +445,7 @@ impl Program {
         let node = number(node);
         if is_new_session {
             self.kernel.senders.set(node, None)?;
-            self.kernel.windows.insert(node, [0; abi::WINDOW], 0)?;
+            self.kernel.windows.insert(&node, &[0; abi::WINDOW], 0)?;
         }
         // Without a stream of flows only probes are accepted.
         let sender = peer.status.is_running.then(|| abi::Sender {
@@ -487,7 +487,7 @@ impl Program {
                 own: (self.routes.source_toward(inputs, address, hop).map(abi::address)).unwrap_or_default(),
                 hop,
             };
-            self.kernel.peers.set(count, peer, 0)?;
+            self.kernel.peers.set(count, &peer, 0)?;
             count += 1;
         }
         self.peers = count;

@@ -77,7 +77,7 @@ impl Program {
                 *place = abi::address(*address);
                 sources.count += 1;
             }
-            self.kernel.sources.set(index, sources, 0)?;
+            self.kernel.sources.set(index, &sources, 0)?;
         }
         let parts = self.sources.parts.iter().filter(|_| self.has_table());
         let parts = parts.filter_map(|(endpoint, list)| Some((abi::address(*endpoint), u32::try_from(*list).ok()?)));

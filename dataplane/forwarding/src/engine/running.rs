@@ -197,7 +197,7 @@ impl Running {
             trace_until: self.traces.until,
             address_filter: self.program.address_filter(),
         };
-        self.program.kernel.config.set(0, config, 0)?;
+        self.program.kernel.config.set(0, &config, 0)?;
         self.listeners.update_pins(&mut self.program, inputs);
         Ok(())
     }

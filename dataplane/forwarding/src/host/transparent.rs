@@ -111,15 +111,12 @@ fn rule(family: AddressFamily, priority: u32, selector: &Selector) -> RuleMessag
     (rule.header.family, rule.header.action) = (family, RuleAction::ToTable);
     rule.attributes = vec![
         RuleAttribute::Priority(priority),
-        RuleAttribute::Iifname(selector.interface.clone()),
+        RuleAttribute::IifName(selector.interface.clone()),
         RuleAttribute::Table(TABLE),
         RuleAttribute::Protocol(RouteProtocol::Kernel),
     ];
     // The kernel takes no range that includes port 65535.
-    let range = |start: u16, end: u16| RulePortRange {
-        start: start.min(u16::MAX - 1),
-        end: end.min(u16::MAX - 1),
-    };
+    let range = |start: u16, end: u16| RulePortRange::new(start.min(u16::MAX - 1), end.min(u16::MAX - 1));
     let own = BackendSettings::TRANSPARENT_UDP_PORTS;
     rule.attributes.extend(match selector.udp_ports {
         None => vec![RuleAttribute::FwMark(MARK_TRANSPARENT)],

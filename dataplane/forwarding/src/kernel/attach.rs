@@ -11,7 +11,7 @@ use std::io;
 use std::os::fd::AsFd;
 
 use aya::programs::TcAttachType;
-use aya::programs::tc::{NlOptions, SchedClassifierLink, TcAttachOptions, TcHandle};
+use aya::programs::tc::{NlOptions, SchedClassifierLink, TcAttach, TcHandle};
 use guideway_netlink::{Filter, Netlink};
 
 use super::{Kernel, LoadError, program, tcx};
@@ -162,14 +162,15 @@ impl Attachment {
         let program = program(&mut kernel.object, program_name)?;
         // If this fails for another reason than that the qdisc exists, so does the next step.
         let _exists = netlink.add_clsact(self.index).is_err();
-        let previous = SchedClassifierLink::attached(&self.name, direction, PRIORITY, HANDLE, None)?;
+        let parent = TcHandle::from(direction);
+        let previous = SchedClassifierLink::attached(self.index, parent, PRIORITY, HANDLE, None)?;
         let link = program.attach_to_link(previous).or_else(|_| {
             let options = NlOptions {
                 priority: PRIORITY,
                 handle: HANDLE,
                 ..NlOptions::default()
             };
-            program.attach_with_options(&self.name, direction, TcAttachOptions::Netlink(options))
+            program.attach(self.index, TcAttach::Netlink { parent, options })
         })?;
         // The link holds no resource, and dropping it would remove the filter.
         std::mem::forget(program.take_link(link)?);

@@ -83,7 +83,7 @@ impl BanTrie {
         let added: Vec<_> = wanted.difference(&self.contents).copied().collect();
         let gone: Vec<_> = self.contents.difference(&wanted).copied().collect();
         for (length, data) in added {
-            self.map.insert(&Key::new(length, data), 1, 0)?;
+            self.map.insert(&Key::new(length, data), &1, 0)?;
             self.contents.insert((length, data));
         }
         for (length, data) in gone {

@@ -36,6 +36,6 @@ impl Hops {
     }
 
     fn raise_version(&mut self) -> Result<(), MapError> {
-        self.version.set(0, self.version.get(&0, 0)? + 1, 0)
+        self.version.set(0, &(self.version.get(&0, 0)? + 1), 0)
     }
 }

@@ -55,7 +55,7 @@ impl Lookups {
         let map = || self.watched_sockets.lock().unwrap_or_else(PoisonError::into_inner);
         let last = map().get(tuple, 0).ok();
         if last.is_none() {
-            map().insert(tuple, LastSegment::default(), 0).ok();
+            map().insert(tuple, &LastSegment::default(), 0).ok();
         }
         last.filter(|last| last.ifindex != 0)
     }
@@ -71,7 +71,7 @@ impl Lookups {
     pub(crate) fn set_connection_ids(&self, flow_id: u64, ids: Option<QuicIds>) -> Result<(), MapError> {
         let mut map = self.connection_ids.lock().unwrap_or_else(PoisonError::into_inner);
         match ids {
-            Some(ids) => map.insert(flow_id, ids, 0),
+            Some(ids) => map.insert(&flow_id, &ids, 0),
             None => map.remove(&flow_id),
         }
     }

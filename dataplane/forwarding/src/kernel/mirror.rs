@@ -36,7 +36,7 @@ impl<K: Pod + Ord, V: Pod + PartialEq> Mirror<K, V> {
         match value {
             _ if self.contents.get(&key) == value.as_ref() => {}
             Some(value) => {
-                self.map.insert(key, value, 0)?;
+                self.map.insert(&key, &value, 0)?;
                 self.contents.insert(key, value);
             }
             None => {

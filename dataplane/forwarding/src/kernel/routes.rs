@@ -65,7 +65,7 @@ impl RouteTrie {
         }
         for ((length, route), ifindex) in wanted {
             if self.contents.get(&(length, route)) != Some(&ifindex) {
-                self.map.insert(&Key::new(length, route), ifindex, 0)?;
+                self.map.insert(&Key::new(length, route), &ifindex, 0)?;
                 self.contents.insert((length, route), ifindex);
             }
         }

@@ -20,7 +20,7 @@ impl TraceMaps {
     }
 
     pub(crate) fn set_filter(&mut self, index: u32, filter: TraceFilter) -> Result<(), MapError> {
-        self.filters.set(index, filter, 0)
+        self.filters.set(index, &filter, 0)
     }
 
     /// The counts of all traces that have had this index.

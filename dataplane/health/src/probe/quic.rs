@@ -51,7 +51,7 @@ pub(super) fn offers_version(response: &[u8]) -> Option<bool> {
     let (_, rest) = response.split_first().filter(|(first, _)| *first & LONG_HEADER != 0)?;
     let ids = rest.strip_prefix(&[0u8; 4])?;
     let versions = ids.strip_prefix(CONNECTION_ID)?.strip_prefix(CONNECTION_ID)?;
-    Some((versions.chunks_exact(4)).any(|offered| VERSIONS.iter().any(|known| offered == known)))
+    Some(versions.as_chunks().0.iter().any(|offered| VERSIONS.contains(offered)))
 }
 
 #[cfg(test)]

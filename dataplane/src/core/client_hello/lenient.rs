@@ -27,9 +27,9 @@ impl Hello {
         let legacy_version = body.take(2)?;
         body.take(RANDOM_BYTES)?;
         let (_session, suites, _compression) = (body.vector(1)?, body.vector(2)?, body.vector(1)?);
-        let mut suites = suites.0.chunks_exact(2);
+        let mut suites = suites.0.as_chunks().0.iter();
         let version = match legacy_version {
-            _ if suites.any(|suite| is_of_tls13(u16::from_be_bytes([suite[0], suite[1]]).into())) => Version::Tls13,
+            _ if suites.any(|suite| is_of_tls13(u16::from_be_bytes(*suite).into())) => Version::Tls13,
             [3, 0 | 1] => Version::Tls10,
             [3, 2] => Version::Tls11,
             [3, _] => Version::Tls12,

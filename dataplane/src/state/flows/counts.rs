@@ -83,9 +83,12 @@ impl FlowCounts {
     fn shard(&self, client: IpAddr) -> MutexGuard<'_, BTreeMap<IpAddr, u32>> {
         let octets: u32 = match client {
             IpAddr::V4(address) => address.to_bits(),
-            IpAddr::V6(address) => address.octets().chunks_exact(4).fold(0, |sum, part| {
-                u32::from_be_bytes([part[0], part[1], part[2], part[3]]).wrapping_add(sum)
-            }),
+            IpAddr::V6(address) => address
+                .octets()
+                .as_chunks()
+                .0
+                .iter()
+                .fold(0, |sum, part| u32::from_be_bytes(*part).wrapping_add(sum)),
         };
         // Clients of one network differ in their last bits.
         let index = octets.wrapping_mul(0x9e37_79b1) >> 28;

@@ -37,8 +37,8 @@ impl SourceTable {
         let count = (capacity / ROOM).clamp(1, SHARDS);
         let each = capacity.div_ceil(count);
         let mut seed = [0; 16];
-        for (number, half) in seed.chunks_exact_mut(8).enumerate() {
-            half.copy_from_slice(&RandomState::new().hash_one(number).to_ne_bytes());
+        for (number, half) in seed.as_chunks_mut().0.iter_mut().enumerate() {
+            *half = RandomState::new().hash_one(number).to_ne_bytes();
         }
         SourceTable {
             shards: (0..count).map(|_| Mutex::new(ClientTable::new(each))).collect(),

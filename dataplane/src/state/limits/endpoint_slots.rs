@@ -187,8 +187,6 @@ impl Drop for EndpointSlot {
 impl SlotCounts {
     fn enter(&self, max: u32) -> bool {
         let free = |taken| (taken < u64::from(max)).then_some(taken + 1);
-        self.taken
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, free)
-            .is_ok()
+        self.taken.try_update(Ordering::SeqCst, Ordering::SeqCst, free).is_ok()
     }
 }

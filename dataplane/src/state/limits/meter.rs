@@ -54,7 +54,7 @@ fn take_most(full: &AtomicU64, bucket: &Bucket, now: Micros, max: u64) -> Option
         taken = bucket.room(full, now).min(max);
         (taken > 0).then(|| bucket.take(full, now, taken)).flatten()
     };
-    full.fetch_update(Ordering::AcqRel, Ordering::Acquire, take).ok()?;
+    full.try_update(Ordering::AcqRel, Ordering::Acquire, take).ok()?;
     Some(taken)
 }
 
@@ -65,7 +65,7 @@ fn take_whole(full: &AtomicU64, bucket: &Bucket, now: Micros, (bytes, segment): 
         taken = whole(bucket.room(full, now), bytes, segment);
         (taken > 0).then(|| bucket.take(full, now, taken as u64)).flatten()
     };
-    full.fetch_update(Ordering::AcqRel, Ordering::Acquire, take).ok()?;
+    full.try_update(Ordering::AcqRel, Ordering::Acquire, take).ok()?;
     Some(taken)
 }
 

@@ -52,9 +52,7 @@ impl Scope {
     /// Takes one token; returns whether there was one.
     pub(crate) fn take(&self, bucket: &Bucket, now: Micros) -> bool {
         let taken = |full| bucket.take(full, now, 1);
-        self.full
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, taken)
-            .is_ok()
+        self.full.try_update(Ordering::AcqRel, Ordering::Acquire, taken).is_ok()
     }
 }
 

@@ -7,7 +7,7 @@ use std::ops::Deref;
 pub(crate) use guideway_netlink::InterfaceAddress;
 use guideway_netlink::{ANCHOR, LEASE_SECONDS, family, host_prefix};
 use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_REPLACE};
-use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, AddressScope, CacheInfo};
+use netlink_packet_route::address::{AddressAttribute, AddressCacheInfo, AddressFlags, AddressMessage, AddressScope};
 use netlink_packet_route::neighbour::{NeighbourAddress, NeighbourAttribute, NeighbourMessage, NeighbourState};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 
@@ -35,15 +35,15 @@ impl Netlink {
     ///
     /// It is a /32 or /128, and an IPv6 address is deprecated, so that it never becomes the source of outgoing connections.
     pub(crate) fn lease(&self, interface: u32, address: IpAddr) -> io::Result<()> {
-        let mut lifetimes = CacheInfo::default();
+        let mut lifetimes = AddressCacheInfo::default();
         lifetimes.ifa_valid = LEASE_SECONDS;
         lifetimes.ifa_preferred = if address.is_ipv4() { LEASE_SECONDS } else { 0 };
         let mut message = address_message(interface, address);
         message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
         if address.is_ipv6() {
-            let mut flags = AddressFlags::Nodad;
+            let mut flags = AddressFlags::NoDad;
             // FRR exports only addresses that have a prefix route.
-            flags.set(AddressFlags::Noprefixroute, interface != LOOPBACK);
+            flags.set(AddressFlags::NoPrefixRoute, interface != LOOPBACK);
             message.attributes.push(AddressAttribute::Flags(flags));
         }
         let flags = NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE;
@@ -78,7 +78,7 @@ impl Netlink {
             let (interface, state) = (message.header.ifindex, message.header.state);
             let is_useless = matches!(
                 state,
-                NeighbourState::Incomplete | NeighbourState::Failed | NeighbourState::Noarp
+                NeighbourState::Incomplete | NeighbourState::Failed | NeighbourState::NoArp
             );
             if is_useless || found.iter().filter(|(other, _)| *other == interface).count() >= limit {
                 return;

@@ -191,7 +191,13 @@ impl Scope<'_> {
         }
         let ranges = probe::status_ranges(url.all("status_code").into_iter().flat_map(Node::args));
         let ranges = ranges
-            .map(|ranges| if ranges.is_empty() { vec![200..=299] } else { ranges })
+            .map(|ranges| {
+                if ranges.is_empty() {
+                    Vec::from_iter(std::iter::once(200..=299))
+                } else {
+                    ranges
+                }
+            })
             .unwrap_or_default();
         if !probe::set_statuses(&mut http, |status| ranges.iter().any(|range| range.contains(&status))) {
             return Err(Problem::new(

@@ -53,7 +53,7 @@ fn validity(certificate: &[u8], position: usize) -> Option<Timestamp> {
         _ => return None,
     };
     let at = jiff::civil::DateTime::strptime("%Y%m%d%H%M%SZ", text).ok()?;
-    let at = at.to_zoned(jiff::tz::TimeZone::UTC).ok()?;
+    let at = at.to_zoned_datetime(jiff::tz::TimeZone::UTC).ok()?;
     Some(Timestamp {
         unix_seconds: at.timestamp().as_second(),
     })

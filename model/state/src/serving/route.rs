@@ -270,7 +270,7 @@ fn of_pool(state: &State, key: &ObjectKey, route: &AnyRoute<'_>) -> Option<Probl
     let unhealthy = conditions(route, HEALTHY, ConditionStatus::False).find(explains);
     if let Some((backend, condition)) = name_conditions(state, route, ConditionStatus::False).next() {
         let message = Explanation::new(&condition.message, "correct the name, or its DNS record").about(backend);
-        return Some(Problem::down(reason, message)).filter(|_| !is_resolving(state, route));
+        return (!is_resolving(state, route)).then(|| Problem::down(reason, message));
     }
     match unhealthy.or(unresolved) {
         _ if is_resolving(state, route) => None,

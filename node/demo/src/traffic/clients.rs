@@ -70,7 +70,7 @@ pub(super) fn start(tasks: &mut JoinSet<()>, nodes: &[Ipv4Addr], secure: &Secure
 
 impl Client {
     async fn run(self) {
-        for round in 0.. {
+        for round in 0..=usize::MAX {
             let node = self.nodes[self.number.wrapping_add(round) % self.nodes.len()];
             let done = match self.kind {
                 Kind::Request => self.request(node).await,

@@ -80,7 +80,7 @@ fn routes_with_sessions(data_plane: &DataPlane) -> BTreeSet<String> {
 /// Lists and closes sessions for the Drains and Bans of the process that runs the node. That one asks again after a failure.
 async fn take_requests(registration: Option<&Registration>, data_path: &DataPath) -> Infallible {
     let Some(registration) = registration else {
-        return std::future::pending().await;
+        std::future::pending::<Infallible>().await
     };
     loop {
         match registration
