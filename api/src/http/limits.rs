@@ -16,7 +16,7 @@ pub struct Limits {
     pub body_bytes: usize,
     /// Maximum body size of a ChangeSet, whose objects must fit into one log entry with their defaults and managers.
     pub change_set_bytes: usize,
-    /// Maximum size of the request headers. Larger requests get 431 and the connection is closed.
+    /// Maximum size of the request headers. Larger requests get 431.
     pub head_bytes: usize,
     /// Maximum open connections. At the limit an idle one is closed; if none is idle, new ones wait.
     pub connections: usize,

@@ -198,6 +198,15 @@ impl Status {
         )
     }
 
+    /// 431: the request line and the headers are over the limit.
+    pub(crate) fn head_too_large(limit: usize) -> Status {
+        Status::new(
+            StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
+            "RequestEntityTooLarge",
+            format!("the request's URL and headers are larger than the limit of {limit} bytes"),
+        )
+    }
+
     /// 413: the object does not fit into one log entry.
     pub(crate) fn object_too_large(message: impl Into<String>) -> Status {
         Status::new(StatusCode::PAYLOAD_TOO_LARGE, "RequestEntityTooLarge", message)

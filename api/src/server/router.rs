@@ -78,7 +78,21 @@ pub fn router(cluster: Arc<dyn Cluster>, options: Options) -> Router {
             Arc::clone(&server),
             middleware::admit,
         ))
+        .layer(axum::middleware::map_request_with_state(
+            server.limits.head_bytes,
+            check_head_size,
+        ))
         .with_state(server)
+}
+
+/// hyper bounds only its read buffer, so it accepts a larger head that the last read has completed.
+async fn check_head_size(State(limit): State<usize>, request: Request) -> Result<Request, Status> {
+    let url = request.uri().path_and_query().map_or(0, |url| url.as_str().len());
+    let headers = (request.headers().iter()).map(|(name, value)| name.as_str().len() + value.len());
+    if url + headers.sum::<usize>() > limit {
+        return Err(Status::head_too_large(limit));
+    }
+    Ok(request)
 }
 
 async fn core_versions(headers: HeaderMap) -> Response<Body> {
