@@ -8,7 +8,7 @@ case " $* " in
   *" -C opt-level="[12]" "*) exec "$@" -C codegen-units=256 ;;
   esac
   ;;
-*" -C opt-level="[12]" "*/debug/deps\ *)
+*" -C opt-level="[12]" "*/debug/build/*)
   # Optimising a whole test binary takes longer than running it.
   case " $* " in
   *" --test "* | *" --cfg test "*) exec "$@" -C opt-level=0 ;;

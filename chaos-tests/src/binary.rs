@@ -21,11 +21,11 @@ pub fn endpoint() -> PathBuf {
 }
 
 fn built(name: &str, package: &str) -> PathBuf {
-    // A test runs as target/PROFILE/deps/NAME-HASH, a program as target/PROFILE/NAME.
+    // A test runs as target/PROFILE/build/PACKAGE/HASH/out/NAME-HASH, a program as target/PROFILE/NAME.
     let own = std::env::current_exe().expect("a process knows its own path");
     let folder = own.parent().expect("an executable has a directory");
     let profile = match folder.file_name() {
-        Some(name) if name == "deps" => folder.parent().expect("deps is in target/PROFILE"),
+        Some(name) if name == "out" => folder.ancestors().nth(4).expect("a test is below target/PROFILE"),
         _ => folder,
     };
     let path = profile.join(name);
