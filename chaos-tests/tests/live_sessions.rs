@@ -145,7 +145,7 @@ fn write_pieces(mut stream: &Stream, pieces: &Receiver<usize>) -> Sum {
     let mut random: u64 = 0x9E37_79B9_7F4A_7C15;
     let mut noise = vec![0; 1 << 17];
     // xorshift64.
-    for word in noise.chunks_exact_mut(8) {
+    for word in noise.as_chunks_mut::<8>().0 {
         random ^= random << 13;
         random ^= random >> 7;
         random ^= random << 17;

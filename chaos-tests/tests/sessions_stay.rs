@@ -163,10 +163,7 @@ fn change(
             let absent: Vec<usize> = (0..usize::from(ENDPOINTS))
                 .filter(|number| set.iter().all(|(other, _)| other != number))
                 .collect();
-            match absent.get(random.below(absent.len().max(1))) {
-                Some(number) => set.push((*number, 1)),
-                None => return None,
-            }
+            set.push((*absent.get(random.below(absent.len().max(1)))?, 1));
         }
         1 if free.len() > 2 => {
             let number = free[random.below(free.len())];

@@ -22,7 +22,11 @@ fn time_error(cluster: &Cluster, index: usize, name: &str) -> Result<Duration, S
     let object = answer.map_err(|error| error.to_string())?.json();
     let created = object["metadata"]["creationTimestamp"].as_str();
     let created: Timestamp = created.ok_or(object.to_string())?.parse().expect("a time");
-    Ok(created.duration_since(Timestamp::now()).unsigned_abs())
+    let now = std::time::UNIX_EPOCH.elapsed().expect("a time after 1970");
+    Ok(created
+        .duration_since(Timestamp::UNIX_EPOCH)
+        .unsigned_abs()
+        .abs_diff(now))
 }
 
 fn wait_time_error(cluster: &Cluster, index: usize, prefix: &str) -> Duration {

@@ -142,8 +142,10 @@ fn segment(ends: [SocketAddr; 2], numbers: [u32; 2], payload: &[u8]) -> Vec<u8> 
     let length = u8::try_from(segment.len()).expect("short");
     let summed = [addresses.as_flattened(), &[0, 6, 0, length], &segment, &[0]].concat();
     let words = summed
-        .chunks_exact(2)
-        .map(|word| u32::from(u16::from_be_bytes([word[0], word[1]])));
+        .as_chunks()
+        .0
+        .iter()
+        .map(|word| u32::from(u16::from_be_bytes(*word)));
     let sum = u16::try_from(words.sum::<u32>() % 0xffff).expect("a remainder");
     segment[16..18].copy_from_slice(&(!sum).to_be_bytes());
     segment

@@ -334,7 +334,7 @@ fn the_node_retransmits_and_redispatches_for_the_client_and_resets_it_in_the_end
     let node = flooded(true);
     // The SYN is repeated into the interface of the client's packets, which in a test run is loopback.
     let mut program = node.program();
-    program.attach("lo", TcAttachType::Ingress).expect("a tc hook");
+    program.attach(c"lo", TcAttachType::Ingress).expect("a tc hook");
     let (answer, ack) = get_cookie(&node, true);
     let first = ack.through(&node);
     // The wire also has the node's probes, and the SYN before its translation.

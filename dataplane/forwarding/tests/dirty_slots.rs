@@ -41,7 +41,7 @@ fn marks(node: &Node, frame: &[u8]) -> (u64, Vec<u8>) {
     });
     // This stops the sweep.
     node.forwarder.stand_by();
-    dirty.set(0, 0, 0).expect("a word");
+    dirty.set(0, &0, 0).expect("a word");
     let forwarded = node.forward(frame);
     let bits = dirty.get(&0, 0).expect("a word");
     node.forwarder.activate();

@@ -369,7 +369,7 @@ fn flow_table(slot: &[u8]) -> OwnedFd {
     slot[SEEN].copy_from_slice(&now.to_le_bytes());
     slot[CREATED].copy_from_slice(&now.to_le_bytes());
     let mut table = Array::<MapData, [u8; SLOT_BYTES]>::create(1, BPF_F_MMAPABLE).expect("a BPF map");
-    table.set(0, slot, 0).expect("a writable map");
+    table.set(0, &slot, 0).expect("a writable map");
     table
         .map()
         .fd()

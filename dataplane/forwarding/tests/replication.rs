@@ -477,7 +477,7 @@ fn records_of_different_clients_have_different_source_ports() {
 #[test]
 fn a_process_that_stands_by_leaves_its_tcx_program_attached() {
     // Fails before Linux 6.6, which has no TCX.
-    let attached = || SchedClassifier::query_tcx("eth0", TcAttachType::Ingress).map(|(_, programs)| programs.len());
+    let attached = || SchedClassifier::query_tcx(c"eth0", TcAttachType::Ingress).map(|(_, programs)| programs.len());
     let old = Node::serving(
         socket(true, Protocol::Tcp),
         pool(true, &[1], mode(ForwardingMode::Nat)),
