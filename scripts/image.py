@@ -83,14 +83,26 @@ def file_capabilities() -> dict[str, str]:
     return {"SCHILY.xattr.security.capability": value.decode("utf-8", "surrogateescape")}
 
 
+def libraries(binary: Path) -> dict[Path, Path]:
+    """The loader and the shared libraries of a binary, by their paths in the image.
+
+    The image has no ld.so.cache, so the libraries all go beside the C library, wherever this machine keeps them.
+    """
+    listing = output("ldd", binary)
+    found = {name: Path(path) for name, path in re.findall(r"^\s*([^/\s]+) => (/\S+)", listing, re.MULTILINE)}
+    loaders = [Path(path) for path in re.findall(r"^\s*(/\S+)", listing, re.MULTILINE)]
+    beside_libc = {found["libc.so.6"].with_name(name): path for name, path in found.items()}
+    return beside_libc | {loader: loader for loader in loaders}
+
+
 def build_layer(binary: Path, time: int) -> bytes:
     content = io.BytesIO()
     layer = Archive(content, time)
     with tempfile.NamedTemporaryFile() as stripped:
         output("strip", "-o", stripped.name, binary)
         layer.file("usr/bin/guideway", Path(stripped.name).read_bytes(), 0o755, file_capabilities())
-    for library in sorted(re.findall(r"/(\S+) \(0x", output("ldd", binary))):
-        layer.file(library, Path("/", library).read_bytes(), 0o755)
+    for path, library in sorted(libraries(binary).items()):
+        layer.file(str(path.relative_to("/")), library.read_bytes(), 0o755)
     layer.file(str(CERTIFICATES.relative_to("/")), CERTIFICATES.read_bytes())
     layer.file("etc/passwd", f"guideway:x:{USER}:{USER}::/{VOLUME}:/nonexistent\n".encode())
     layer.file("etc/group", f"guideway:x:{USER}:\n".encode())
