@@ -17,12 +17,20 @@ use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+#[expect(
+    deprecated,
+    reason = "the benchmarks compare X25519 handshakes, and need no post-quantum key exchange"
+)]
+pub fn provider() -> CryptoProvider {
+    ring::default_provider()
+}
+
 /// Each configuration has its own ticket cache.
 fn config(resume: bool) -> Arc<ClientConfig> {
     let provider = CryptoProvider {
         cipher_suites: vec![ring::cipher_suite::TLS13_AES_128_GCM_SHA256],
         kx_groups: vec![ring::kx_group::X25519],
-        ..ring::default_provider()
+        ..provider()
     };
     let mut config = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(&[&rustls::version::TLS13])
