@@ -273,6 +273,7 @@ test("a session ends on Dex's refusals", async ({ page, request }) => {
     const cookie = await cookieOf(page);
     idp.refusal = [code, "invalid_request"];
     await expect.poll(() => status(request, cookie), { timeout: 60_000 }).toBe(401);
+    await expect(page.getByRole("alert")).toContainText("Your sign-in has expired");
   }
 });
 
