@@ -75,7 +75,7 @@ pub(crate) fn an_endpoint_is_drained_with_progress_and_undrained(cluster: &Clust
     service.cluster.wait_traffic(&[0, 1, 2], service.port, "red", is_red);
     cli.fails(6, &format!("undrain {red}"), "has no Drain");
     cli.fails(6, &format!("drain {}:1", red.ip()), "no Backend and no EndpointSlice");
-    cli.fails(6, "drain node-9", "there is no node");
+    cli.fails(6, "drain node-9", "there is no server and no node \"node-9\"");
     assert_eq!(cli.must("get drains -o name").out, "");
 }
 
