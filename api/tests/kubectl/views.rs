@@ -145,6 +145,7 @@ async fn every_kind_supports_get_and_explain() {
         "customresourcedefinitions.apiextensions.k8s.io",
         "nodes.guideway.dev",
         "auditrecords.guideway.dev",
+        "servers.guideway.dev",
         "sessions.guideway.dev",
         "pins.guideway.dev",
         "sessiongroups.guideway.dev",
