@@ -82,7 +82,7 @@ pub(crate) type Chunk = [u8; CHUNK_BYTES];
 /// Why the program cannot run on this node.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// The process lacks a capability; see [`missing_prerequisite`].
+    /// The process lacks a capability.
     #[error("{0}")]
     Prerequisite(String),
     /// The maps could not be created.
