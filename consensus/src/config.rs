@@ -41,7 +41,7 @@ pub struct Config {
     pub incarnation: Incarnation,
     /// Returns this node's stats for a peer. Must not block.
     pub figures: Arc<dyn Fn() -> NodeStats + Send + Sync>,
-    /// Handles the opaque requests of [`crate::Consensus::ask`]. The future is dropped if the caller cancels.
+    /// Handles the opaque requests of [`crate::Consensus::call_peer`]. The future is dropped if the caller cancels.
     /// The handler limits its own concurrency, because only it can tell urgent requests from others.
     pub answers: Arc<dyn Fn(Bytes) -> BoxFuture<'static, Bytes> + Send + Sync>,
     /// The audit sink for administrative requests on the peer port.

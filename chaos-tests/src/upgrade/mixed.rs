@@ -57,7 +57,7 @@ pub struct MixedCluster {
 }
 
 impl MixedCluster {
-    /// Starts the nodes with [`binary::guideway`], and opens connections through each.
+    /// Starts the nodes with [`crate::binary::guideway`], and opens connections through each.
     pub fn start() -> MixedCluster {
         let site = Site::start_with(Topology::Layer2, &Setup::Plain, &Site::layout());
         let routes = |mode| ["TCP", "UDP"].map(|protocol| Route::new(&site, protocol, mode));

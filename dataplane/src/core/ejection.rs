@@ -77,7 +77,7 @@ impl Default for Machine {
 
 impl Machine {
     /// Records an outcome, and returns a cause if the endpoint should be ejected. The caller then calls
-    /// [`Machine::eject`] or [`Machine::skip_ejection`].
+    /// `Machine::eject` or `Machine::skip_ejection`.
     pub fn on(&mut self, event: Event, passive: &Passive, now: Micros) -> Option<EjectionCause> {
         self.settle(now);
         match (self.standing, event) {

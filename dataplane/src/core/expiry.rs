@@ -25,7 +25,7 @@ pub struct Timeouts {
     pub write_stall: Option<Duration>,
     /// From accept to close, whatever happens in between.
     pub duration: Option<Duration>,
-    /// Whether to find out if a client that moves no byte sends keepalive probes; see [`Timeouts::listens_from`].
+    /// Whether to find out if a client that moves no byte sends keepalive probes; see `Timeouts::listens_from`.
     pub hears_keepalive: bool,
 }
 

@@ -32,13 +32,13 @@ pub struct Negotiation {
 pub enum Step {
     /// Read more.
     Incomplete,
-    /// Send [`DECLINED`] and read more.
+    /// Send `DECLINED` and read more.
     DeclineGss,
     /// Send [`ACCEPTED`]; a ClientHello follows.
     AcceptSsl,
     /// These bytes are no PostgreSQL message, and may begin a ClientHello.
     DirectTls,
-    /// Send [`tls_required`] and close.
+    /// Send `tls_required` and close.
     Refuse,
 }
 

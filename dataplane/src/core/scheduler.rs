@@ -147,7 +147,7 @@ impl Rotation {
         Ok(selection::avoiding(pool, hash, Attempt::first(choice), is_skipped))
     }
 
-    /// Skips an entry for [`SUSPENSION`].
+    /// Skips an entry for `SUSPENSION`.
     pub fn suspend(&mut self, entry: u16, now: Micros) {
         self.suspended.insert(entry, now.after(SUSPENSION));
     }

@@ -184,7 +184,7 @@ pub fn advertisement(mac: Mac, target: Ipv6Addr) -> Vec<u8> {
     parts.concat()
 }
 
-/// The host behind a neighbour advertisement, or behind a reply to [`ECHO_REQUEST`] that came from `source`.
+/// The host behind a neighbour advertisement, or behind a reply to `ECHO_REQUEST` that came from `source`.
 pub fn parse_icmp6(message: &[u8], source: Ipv6Addr) -> Option<Neighbour> {
     let (header, rest) = message.split_first_chunk::<8>()?;
     if header[0] == ECHO_REPLY && header[4..] == ECHO_REQUEST[4..] {

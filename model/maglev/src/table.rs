@@ -114,7 +114,7 @@ impl Table {
         })
     }
 
-    /// Computes the rows if necessary. See [`Table::build_with_pauses`] for `pause`.
+    /// Computes the rows if necessary. See `Table::build_with_pauses` for `pause`.
     pub fn fill(&self, pause: &dyn Fn()) {
         if self.targets.len() > 1 {
             self.filled(pause);

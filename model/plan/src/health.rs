@@ -20,7 +20,7 @@ pub use guideway_resources::probe::{
 pub struct LocalHealth {
     /// Whether the endpoint passes this node's probes.
     pub up: bool,
-    /// Human-readable reason, truncated to [`LocalHealth::REASON_BYTES`].
+    /// Human-readable reason, truncated to `LocalHealth::REASON_BYTES`.
     pub reason: String,
     /// The percentage of its weight that the endpoint's agent asks for; 0 drains it. `None` if no agent has said so.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -30,7 +30,7 @@ pub struct TraceFilter {
     pub protocol: Option<Protocol>,
     /// Only the events of this [namespace](TraceEvent::namespace).
     pub namespace: Option<String>,
-    /// Leaves out [data](TraceEvent::is_data).
+    /// Leaves out data; see `TraceEvent::is_data`.
     pub skip_data: bool,
 }
 

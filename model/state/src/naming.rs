@@ -31,7 +31,7 @@ pub struct NameReport {
     /// Addresses that this node votes to remove, ascending.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missed: Vec<IpAddr>,
-    /// The resolution error, truncated to [`NameReport::PROBLEM_BYTES`].
+    /// The resolution error, truncated to `NameReport::PROBLEM_BYTES`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 }

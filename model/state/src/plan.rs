@@ -10,7 +10,7 @@ use guideway_resources::sealing::Sealer;
 
 use crate::state::State;
 
-/// Compiles the plan of `state` on this thread; see [`compile_on`].
+/// Compiles the plan of `state` on this thread; see `compile_on`.
 pub fn compile(state: &State, previous: Option<&Plan>) -> Plan {
     compile_on(state, previous, NonZeroUsize::MIN)
 }
@@ -35,7 +35,7 @@ pub(crate) fn compile_after(state: &State, previous: &Plan) -> Plan {
     compile_with(state, Some(previous), table_size(previous))
 }
 
-/// Like [`compile_on`], but decrypts Secrets, so the plan can serve traffic. The other functions leave certificates and
+/// Like `compile_on`, but decrypts Secrets, so the plan can serve traffic. The other functions leave certificates and
 /// CAs from encrypted Secrets empty, unless `previous` has them. A certificate that fails to decrypt is omitted, and
 /// traffic that needs it is not served.
 pub fn compile_opened(state: &State, previous: Option<&Plan>, means: Means<'_>, sealer: &dyn Sealer) -> Plan {

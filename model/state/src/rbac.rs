@@ -30,7 +30,7 @@ pub const ANONYMOUS: &str = "system:anonymous";
 pub struct User {
     /// Name.
     pub name: String,
-    /// Groups, [`AUTHENTICATED`] or [`UNAUTHENTICATED`] among them.
+    /// Groups, [`AUTHENTICATED`] or `UNAUTHENTICATED` among them.
     pub groups: Vec<String>,
 }
 

@@ -150,7 +150,7 @@ impl Handshakes {
     }
 
     /// Removes the oldest handshake if it has timed out or memory is exceeded. Call it until it returns `None`, after
-    /// each [`Handshakes::push`] and at [`Handshakes::next_deadline`].
+    /// each [`Handshakes::push`] and at `Handshakes::next_deadline`.
     pub fn take_abandoned(&mut self, now: Micros) -> Option<Abandoned> {
         let (serial, reason) = if self.next_deadline()? <= now {
             (self.by_age.first_key_value()?.0, DropReason::HelloTimeout)

@@ -119,7 +119,7 @@ impl Happening {
 pub struct Renaming {
     /// The name, in lower case.
     pub name: String,
-    /// The Backends that use the name, up to [`State::EVENT_ROUTES`].
+    /// The Backends that use the name, up to `State::EVENT_ROUTES`.
     pub backends: Vec<ObjectKey>,
     /// Added addresses.
     pub joined: Vec<IpAddr>,

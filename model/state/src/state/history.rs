@@ -14,7 +14,7 @@ use crate::history::{Action, Author, History, ObjectChange, Revision, is_recorde
 const TRUNCATED_CHANGES: usize = 1000;
 
 impl State {
-    /// The configuration history; empty below [`level::HISTORY`].
+    /// The configuration history.
     pub fn history(&self) -> &History {
         &self.history
     }

@@ -63,7 +63,7 @@ impl State {
         self.watches_same(other) && self.health.verdicts().ptr_eq(other.health.verdicts())
     }
 
-    /// The vote changes that an incarnation must report, at most [`State::HEALTH_CHANGES`]. `down` lists the targets
+    /// The vote changes that an incarnation must report, at most `State::HEALTH_CHANGES`. `down` lists the targets
     /// that are down locally or have an agent weight, and `is_up` tests the others.
     ///
     /// An up vote for a target that is already up is implicit, so a healthy cluster writes nothing to the log.

@@ -48,7 +48,7 @@ impl State {
         })
     }
 
-    /// The DNS changes that an incarnation must report, for at most [`State::NAMES_AT_ONCE`] names. Empty if there are
+    /// The DNS changes that an incarnation must report, for at most `State::NAMES_AT_ONCE` names. Empty if there are
     /// none, or if it cannot report yet. A namespace's names get no more addresses than its plan size may be.
     pub fn names_report(
         &self,
