@@ -26,7 +26,7 @@ pub use self::events::{InvalidCursor, SessionEvent, SessionEventQuery, SessionEv
 pub use self::filter::SessionFilter;
 pub use self::handover::{Handover, HandoverFailure};
 pub use self::performance::Performance;
-pub use self::query::{NamedSession, Position, SessionPage, SessionQuery};
+pub use self::query::{NamedSession, PageBuilder, Position, SessionPage, SessionQuery};
 pub use self::sort::{SessionSort, SortKey, SortValue};
 pub use guideway_resources::network::Network;
 

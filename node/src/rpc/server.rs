@@ -221,13 +221,18 @@ impl RpcServer {
     fn sessions(&self, data_path: &DataPath, data_plane: &DataPlane, query: &SessionQuery) -> Option<RpcResponse> {
         let node = data_path.node();
         let next = query.marked.then(|| self.events.keep(data_plane));
-        let answer = data_plane.sessions(|row| query.filter.matches(row));
-        let mut page = query.page(node, self.incarnation, &answer.found);
+        let mut page = query.builder(node, self.incarnation);
+        let silent = data_plane.visit_sessions(|row| {
+            if query.filter.matches(&row) {
+                page.add(row);
+            }
+        });
+        let mut page = page.finish();
         if let Some(next) = next {
             let incarnation = self.incarnation;
             page.marks.set(node, WatchCursor { incarnation, next });
         }
-        (answer.silent == 0).then_some(RpcResponse::Sessions(page))
+        (silent == 0).then_some(RpcResponse::Sessions(page))
     }
 
     /// Applies the commands to a copy of this node's state, which may be behind or ahead of the caller's.

@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
 use guideway_dataplane::DataPlane;
-use guideway_plan::session::{SessionFilter, SessionPage, SessionQuery, SessionRow, SortKey, SortValue};
+use guideway_plan::session::{SessionPage, SessionQuery, SessionRow, SortKey, SortValue};
 use guideway_plan::{Incarnation, NodeId};
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
@@ -59,19 +59,15 @@ fn far_point() -> (Duration, Duration) {
 
 /// This node's page; `None` if a worker timed out. Blocks.
 pub(super) fn page(data_plane: &DataPlane, query: &SessionQuery, node: (NodeId, Incarnation)) -> Option<TimedPage> {
-    let (far, mut rows) = (far_point().0, Vec::new());
+    let (far, mut page) = (far_point().0, query.builder(node.0, node.1));
     let silent = data_plane.visit_timed_sessions(|mut row, read_at| {
         if query.filter.matches(&row) {
             *sort_key(&mut row, query.sort.key) += far.saturating_sub(read_at);
-            rows.push(row);
+            page.add(row);
         }
     });
-    let unfiltered = SessionQuery {
-        filter: SessionFilter::default(),
-        ..query.clone()
-    };
     (silent == 0).then(|| TimedPage {
-        page: unfiltered.page(node.0, node.1, &rows),
+        page: page.finish(),
         shift: far.saturating_sub(far_point().1),
     })
 }

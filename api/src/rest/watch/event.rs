@@ -134,7 +134,9 @@ pub(super) fn expired(expired: ChangesExpired) -> Status {
 }
 
 fn line(event: &str, object: &Value, lines: &mut Vec<u8>) {
-    lines.extend_from_slice(format!("{{\"type\":\"{event}\",\"object\":{object}}}\n").as_bytes());
+    lines.extend_from_slice(format!("{{\"type\":\"{event}\",\"object\":").as_bytes());
+    serde_json::to_writer(&mut *lines, object).expect("a JSON value can be written to memory");
+    lines.extend_from_slice(b"}\n");
 }
 
 #[cfg(test)]

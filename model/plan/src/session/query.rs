@@ -73,25 +73,25 @@ impl SessionQuery {
     /// The maximum page size.
     pub const MOST: usize = 10_000;
 
-    /// One node's page of `rows`. Scans all rows once, but sorts and copies only the result.
+    /// One node's page of `rows`.
     pub fn page(&self, node: NodeId, incarnation: Incarnation, rows: &[SessionRow]) -> SessionPage {
-        let named = |row: &SessionRow| SessionId {
+        let mut page = self.builder(node, incarnation);
+        for row in rows.iter().filter(|row| self.filter.matches(row)) {
+            page.add(row.clone());
+        }
+        page.finish()
+    }
+
+    /// Begins one node's page. The caller applies the filter.
+    pub fn builder(&self, node: NodeId, incarnation: Incarnation) -> PageBuilder<'_> {
+        PageBuilder {
+            query: self,
             node,
             incarnation,
-            local: row.id,
-        };
-        let passing = rows.iter().filter(|row| self.filter.matches(row));
-        let valued = passing.map(|row| (self.sort.value(row), row));
-        let found = valued.filter(|(value, row)| self.is_after(*value, named(row)));
-        let found: Vec<(SortValue, &SessionRow)> = found.collect();
-        let (shown, beyond) = self.first(found, |(one, first), (other, second)| {
-            self.sort.order(*one, *other).then_with(|| first.id.cmp(&second.id))
-        });
-        let sessions = shown.into_iter().map(|(_, row)| NamedSession {
-            id: named(row),
-            row: row.clone(),
-        });
-        self.finish(sessions.collect(), beyond)
+            kept: Vec::new(),
+            cutoff: None,
+            left: 0,
+        }
     }
 
     /// Merges the nodes' pages into one.
@@ -102,17 +102,15 @@ impl SessionQuery {
             left = left.saturating_add(page.left);
             marks.add(page.marks);
         }
-        let (sessions, beyond) = self.first(sessions, |one, other| self.compare(one, other));
         SessionPage {
             marks,
-            ..self.finish(sessions, left.saturating_add(beyond))
+            ..self.finish(sessions, left)
         }
     }
 
     /// The order of two sessions on a page.
     pub fn compare(&self, one: &NamedSession, other: &NamedSession) -> Ordering {
-        let by_value = self.sort.order(self.sort.value(&one.row), self.sort.value(&other.row));
-        by_value.then_with(|| one.id.cmp(&other.id))
+        self.order(self.position(one), self.position(other))
     }
 
     /// Adjusts the cursor for the time since the previous page, because age and idle time keep growing.
@@ -124,37 +122,87 @@ impl SessionQuery {
         self
     }
 
-    fn is_after(&self, value: SortValue, id: SessionId) -> bool {
-        self.after.is_none_or(|after| {
-            let by_value = self.sort.order(value, after.value);
-            by_value.then_with(|| id.cmp(&after.id)) == Ordering::Greater
-        })
-    }
-
-    /// The first page of `found` in sort order, and the number of remaining items.
-    fn first<T>(&self, mut found: Vec<T>, compare: impl Fn(&T, &T) -> Ordering) -> (Vec<T>, u64) {
-        let limit = self.limit.clamp(1, SessionQuery::MOST);
-        let beyond = found.len().saturating_sub(limit);
-        if beyond > 0 {
-            found.select_nth_unstable_by(limit, &compare);
-            found.truncate(limit);
+    fn position(&self, session: &NamedSession) -> Position {
+        Position {
+            value: self.sort.value(&session.row),
+            id: session.id,
         }
-        found.sort_unstable_by(compare);
-        (found, u64::try_from(beyond).unwrap_or(u64::MAX))
     }
 
-    fn finish(&self, sessions: Vec<NamedSession>, left: u64) -> SessionPage {
-        let last = sessions.last().filter(|_| left > 0);
-        let next = last.map(|last| Position {
-            value: self.sort.value(&last.row),
-            id: last.id,
-        });
+    fn order(&self, one: Position, other: Position) -> Ordering {
+        self.sort
+            .order(one.value, other.value)
+            .then_with(|| one.id.cmp(&other.id))
+    }
+
+    fn page_size(&self) -> usize {
+        self.limit.clamp(1, SessionQuery::MOST)
+    }
+
+    /// Keeps the sessions of the first page, in no order, and returns the number of the others.
+    fn truncate(&self, sessions: &mut Vec<NamedSession>) -> u64 {
+        let beyond = sessions.len().saturating_sub(self.page_size());
+        if beyond > 0 {
+            sessions.select_nth_unstable_by(self.page_size(), |one, other| self.compare(one, other));
+            sessions.truncate(self.page_size());
+        }
+        u64::try_from(beyond).unwrap_or(u64::MAX)
+    }
+
+    fn finish(&self, mut sessions: Vec<NamedSession>, left: u64) -> SessionPage {
+        let left = left.saturating_add(self.truncate(&mut sessions));
+        sessions.sort_unstable_by(|one, other| self.compare(one, other));
+        let next = sessions.last().filter(|_| left > 0).map(|last| self.position(last));
         SessionPage {
             sessions,
             next,
             left,
             marks: WatchCursors::default(),
         }
+    }
+}
+
+/// Collects one node's page while its sessions are scanned. It holds at most two pages, however many sessions the node has.
+#[derive(Debug)]
+pub struct PageBuilder<'a> {
+    query: &'a SessionQuery,
+    node: NodeId,
+    incarnation: Incarnation,
+    kept: Vec<NamedSession>,
+    /// A whole page is known up to this position, so later sessions are only counted.
+    cutoff: Option<Position>,
+    left: u64,
+}
+
+impl PageBuilder<'_> {
+    /// Adds a session that matches the query's filter.
+    pub fn add(&mut self, row: SessionRow) {
+        let query = self.query;
+        let id = SessionId {
+            node: self.node,
+            incarnation: self.incarnation,
+            local: row.id,
+        };
+        let session = NamedSession { id, row };
+        let position = query.position(&session);
+        if query.after.is_some_and(|after| query.order(position, after).is_le()) {
+            return;
+        }
+        if self.cutoff.is_some_and(|cutoff| query.order(position, cutoff).is_gt()) {
+            self.left += 1;
+            return;
+        }
+        self.kept.push(session);
+        if self.kept.len() == 2 * query.page_size() {
+            self.left += query.truncate(&mut self.kept);
+            let positions = self.kept.iter().map(|session| query.position(session));
+            self.cutoff = positions.max_by(|one, other| query.order(*one, *other));
+        }
+    }
+
+    /// The page, in the requested order.
+    pub fn finish(self) -> SessionPage {
+        self.query.finish(self.kept, self.left)
     }
 }
 
