@@ -20,6 +20,9 @@
 //! start (`model/compiler/src/record/ramp.rs`).
 #![forbid(unsafe_code)]
 
+// mysql_common compiles only if some crate selects a backend of flate2, as its default features do.
+use flate2 as _;
+
 pub mod core;
 mod credentials;
 pub mod metrics;

@@ -82,7 +82,7 @@ mod tests {
         let mut child = Command::new("cat").stdin(Stdio::piped()).spawn().expect("cat starts");
         let parent_watch = ParentWatch::of(i32::try_from(child.id()).expect("a pid")).expect("it runs");
         let mut gone = std::pin::pin!(parent_watch.gone());
-        assert!(futures_util::poll!(gone.as_mut()).is_pending());
+        assert!(futures_util::FutureExt::now_or_never(gone.as_mut()).is_none());
         child.kill().expect("it runs");
         tokio::time::timeout(Duration::from_secs(20), gone)
             .await
