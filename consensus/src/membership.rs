@@ -33,14 +33,14 @@ pub enum MembershipError {
     NotAMember(NodeId),
     /// The last voter cannot be removed.
     #[error("node {0} is the only voter: promote another member first")]
-    LastVoter(NodeId),
+    LastVoter(String),
     /// The member has not caught up with the log, so that promoting it would risk the majority.
     #[error(
         "node {node} has {matched} of {last} log entries: it is promoted to voter automatically once it has caught up"
     )]
     NotCaughtUp {
-        /// The node's ID.
-        node: NodeId,
+        /// The member's name.
+        node: String,
         /// The member's match index.
         matched: u64,
         /// Index of the leader's last entry.
@@ -71,7 +71,7 @@ pub(crate) async fn promote(context: &Context, node: NodeId) -> Result<(), Membe
     if metrics.state == ServerState::Leader {
         if !group.has_caught_up(node.0) {
             return Err(MembershipError::NotCaughtUp {
-                node,
+                node: context.applied.name_or_id(node),
                 matched: group.matched.get(&node.0).copied().unwrap_or_default(),
                 last: group.last,
             });
@@ -82,8 +82,8 @@ pub(crate) async fn promote(context: &Context, node: NodeId) -> Result<(), Membe
         metrics.membership_config.voter_ids().any(|voter| voter == node.0)
     })
     .await;
-    there.then_some(()).ok_or(MembershipError::NotCaughtUp {
-        node,
+    there.then_some(()).ok_or_else(|| MembershipError::NotCaughtUp {
+        node: context.applied.name_or_id(node),
         matched: 0,
         last: group.last,
     })
@@ -97,7 +97,7 @@ pub(crate) async fn remove_node(context: &Context, proposer: &Proposer, node: No
         return Err(MembershipError::NotAMember(node));
     }
     if group.voters.iter().eq([&node.0]) {
-        return Err(MembershipError::LastVoter(node));
+        return Err(MembershipError::LastVoter(context.applied.name_or_id(node)));
     }
     let index = proposer.propose(&Command::RemoveNode { node }).await?.index;
     let gone = leadership::wait_for(context, CHANGE_TIMEOUT, |metrics| {
@@ -148,7 +148,7 @@ pub(crate) async fn apply_step(context: &Context, running: &Running, step: &Step
             }
             Step::TransferLeadership { to } => {
                 if let Err(error) = leadership::transfer_to(context, running, *to).await {
-                    tracing::warn!(error = %context.applied.named(&error), "leadership transfer from the removed leader failed");
+                    tracing::warn!(%error, "leadership transfer from the removed leader failed");
                 }
                 Ok(())
             }

@@ -193,11 +193,6 @@ impl Consensus {
         self.node.components.node_key.rotate().await
     }
 
-    /// An error or a refusal as text, with the names of members in place of their IDs.
-    pub fn named(&self, message: &dyn std::fmt::Display) -> String {
-        self.node.context.applied.named(message)
-    }
-
     /// Watches the latest applied state, which stays available while Raft is stopped.
     pub fn watch(&self) -> watch::Receiver<Applied> {
         self.node.context.applied.subscribe()

@@ -125,6 +125,7 @@ async fn low_space_refuses_writes_until_freed() {
             path,
             free_bytes,
             mark_bytes,
+            ..
         } => {
             assert!(path.starts_with(disk.path()));
             assert!(free_bytes < mark_bytes, "{text}");
@@ -253,8 +254,9 @@ async fn low_space_on_follower_refuses_writes() {
     })
     .await;
     match refused.expect("refused") {
-        ProposeError::DiskFull { node, path, .. } => {
+        ProposeError::DiskFull { node, name, path, .. } => {
             assert_eq!(node, id.0);
+            assert!(name.is_some_and(|name| name != node.to_string()));
             assert!(path.starts_with(disk.path()));
         }
         other => panic!("{other}"),

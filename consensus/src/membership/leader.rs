@@ -141,7 +141,7 @@ async fn follow(context: &Context, running: &Running, group: &Group, state: &Sta
     let change = membership::describe_step(context, &step);
     tracing::info!(change, "changing Raft membership");
     if let Err(error) = membership::apply_step(context, running, &step).await {
-        tracing::warn!(change, error = %context.applied.named(&error), "Raft membership change failed; retrying");
+        tracing::warn!(change, %error, "Raft membership change failed; retrying");
     }
     false
 }
@@ -187,7 +187,7 @@ async fn mark_down(context: &Context, proposer: &Proposer, state: &State, node: 
     match tokio::time::timeout(context.timeouts.for_log(timeout), proposer.propose(&down)).await {
         Ok(Ok(_)) => {}
         Ok(Err(error)) => {
-            tracing::debug!(node = context.applied.name_of(node), error = %context.applied.named(&error), "failed to mark node DOWN")
+            tracing::debug!(node = context.applied.name_of(node), %error, "failed to mark node DOWN")
         }
         Err(_) => tracing::debug!(node = context.applied.name_of(node), "timeout while marking node DOWN"),
     }

@@ -102,7 +102,7 @@ async fn register(context: &Context, proposer: &Proposer) -> bool {
     match proposer.propose(&up(context)).await.map(|committed| committed.outcome) {
         Ok(Outcome::Refused(refusal)) => {
             tracing::error!(
-                reason = context.applied.named(&refusal),
+                reason = %refusal,
                 "node registration rejected by the cluster"
             );
             // Back off: each attempt adds a log entry, and only an operator can fix the cause.
@@ -114,7 +114,7 @@ async fn register(context: &Context, proposer: &Proposer) -> bool {
             true
         }
         Err(error) => {
-            tracing::debug!(error = %context.applied.named(&error), "node registration failed; retrying");
+            tracing::debug!(%error, "node registration failed; retrying");
             false
         }
     }

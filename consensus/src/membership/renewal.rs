@@ -120,7 +120,7 @@ impl NodeKeyRotator {
         tracing::info!(key = %fingerprint, "node key rotated");
         // On failure the next rotation revokes the old key, whose private half is already gone.
         if let Err(error) = self.register_keys(&[fingerprint]).await {
-            tracing::warn!(error = %self.context.applied.named(&error), "failed to revoke this node's old key");
+            tracing::warn!(%error, "failed to revoke this node's old key");
         }
         Ok(fingerprint)
     }

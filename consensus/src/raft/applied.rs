@@ -1,6 +1,5 @@
 //! The replicated state as applied on this node. It stays available while Raft is stopped.
 
-use std::fmt::Display;
 use std::sync::Arc;
 
 use guideway_plan::NodeId;
@@ -33,8 +32,11 @@ impl AppliedState {
             .map_or_else(|| format!("node {node}"), |record| record.facts.name.clone())
     }
 
-    /// The message with the names of members in place of their IDs.
-    pub(crate) fn named(&self, message: &dyn Display) -> String {
-        self.current().state.with_node_names(message)
+    /// The member's name, or its ID if it is unknown, for a message that already says "node".
+    pub(crate) fn name_or_id(&self, node: NodeId) -> String {
+        let state = self.current().state;
+        state
+            .node(node)
+            .map_or_else(|| node.to_string(), |record| record.facts.name.clone())
     }
 }

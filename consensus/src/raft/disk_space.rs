@@ -277,6 +277,7 @@ fn check(node: u64, report: &SpaceReport, part: u64) -> Result<(), ProposeError>
     }
     Err(ProposeError::DiskFull {
         node,
+        name: None,
         path: report.path.clone(),
         free_bytes: report.free_bytes,
         mark_bytes: report.mark_bytes / part,
@@ -315,6 +316,7 @@ mod tests {
         space.note(2, report(99));
         let refused = ProposeError::DiskFull {
             node: 2,
+            name: None,
             path: "/elsewhere".into(),
             free_bytes: 99,
             mark_bytes: 100,

@@ -16,10 +16,10 @@ use crate::runtime::raft_types::RaftMetrics;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
     /// This node is not the leader.
-    #[error("this node is not the leader; {}", describe_leader(*.leader))]
+    #[error("this node is not the leader; {}", describe_leader(.leader.as_deref()))]
     NotLeader {
-        /// The leader known to this node.
-        leader: Option<NodeId>,
+        /// The name of the leader known to this node.
+        leader: Option<String>,
     },
     /// No other voter is live and caught up, or they are all draining like this node.
     #[error("no other voter is eligible: a successor must be live, caught up and not leaving")]
@@ -27,8 +27,8 @@ pub enum TransferError {
     /// The target did not take over in time; this node may still be the leader.
     #[error("leadership transfer to node {to} timed out")]
     TimedOut {
-        /// The transfer's target.
-        to: NodeId,
+        /// The name of the transfer's target.
+        to: String,
     },
     /// Raft has stopped on this node.
     #[error("Raft has stopped on this node: {problem}")]
@@ -38,7 +38,7 @@ pub enum TransferError {
     },
 }
 
-fn describe_leader(leader: Option<NodeId>) -> String {
+fn describe_leader(leader: Option<&str>) -> String {
     leader.map_or_else(
         || "no leader is known".to_owned(),
         |node| format!("the leader is node {node}"),
@@ -65,7 +65,9 @@ pub(crate) async fn transfer_leadership(context: &Context, reason: TransferReaso
     let metrics = running.metrics();
     if metrics.state != ServerState::Leader {
         return Err(TransferError::NotLeader {
-            leader: metrics.current_leader.map(NodeId),
+            leader: metrics
+                .current_leader
+                .map(|leader| context.applied.name_or_id(NodeId(leader))),
         });
     }
     if eligible_successor(context, &running, reason).await.is_none() {
@@ -113,7 +115,7 @@ pub(crate) async fn transfer_to(context: &Context, running: &Running, to: u64) -
     tokio::select! {
         taken = taken => match taken {
             Ok(_) => Ok(NodeId(to)),
-            Err(_) => Err(TransferError::TimedOut { to: NodeId(to) }),
+            Err(_) => Err(TransferError::TimedOut { to: context.applied.name_or_id(NodeId(to)) }),
         },
         () = until_unavailable(context, NodeId(to)) => Err(TransferError::NoSuccessor),
     }

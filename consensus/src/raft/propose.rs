@@ -49,7 +49,7 @@ pub enum ProposeError {
     },
     /// The leader received the proposal but did not respond; the outcome is unknown.
     #[error(
-        "the proposal was sent to node {leader} and not confirmed within {waited:?}: it may or may not take effect; read before trying again"
+        "the proposal was sent to the leader and not confirmed within {waited:?}: it may or may not take effect; read before trying again"
     )]
     Unconfirmed {
         /// The leader's ID.
@@ -59,11 +59,15 @@ pub enum ProposeError {
     },
     /// A member's disk is nearly full; the proposal had no effect.
     #[error(
-        "disk full: node {node} has {free_bytes} bytes free at {path:?}, below the threshold of {mark_bytes} (see store.free_space_mark): free space there, then try again"
+        "disk full: node {} has {free_bytes} bytes free at {path:?}, below the threshold of {mark_bytes} (see store.free_space_mark): free space there, then try again",
+        name.clone().unwrap_or_else(|| node.to_string())
     )]
     DiskFull {
         /// The member's ID.
         node: u64,
+        /// Its name, if the node that refuses has given it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        name: Option<String>,
         /// Its data directory.
         path: PathBuf,
         /// Free bytes on the data directory's file system.
@@ -94,6 +98,14 @@ impl ProposeError {
     /// Whether the command may have taken effect, or still may.
     pub fn may_have_happened(&self) -> bool {
         matches!(self, ProposeError::Unconfirmed { .. })
+    }
+
+    /// Adds the name of the member whose disk is full. The checks of free space know only its ID.
+    pub(crate) fn with_name(mut self, context: &Context) -> ProposeError {
+        if let ProposeError::DiskFull { node, name, .. } = &mut self {
+            *name = Some(context.applied.name_or_id(NodeId(*node)));
+        }
+        self
     }
 }
 
@@ -241,7 +253,7 @@ impl Proposer {
             .space
             .check_write(WriteClass::of(command), self.context.id(), members)
         {
-            return ProposeResponse::Failed(error);
+            return ProposeResponse::Failed(error.with_name(&self.context));
         }
         let bytes = encode(self.context.applied.current().state.level(), self.time(), command);
         if let Err(error) = fits(&bytes) {
@@ -293,7 +305,7 @@ impl Proposer {
         {
             Ok(response) => response,
             Err(error) => {
-                tracing::debug!(leader = self.context.applied.name_of(NodeId(leader)), error = %self.context.applied.named(&error), "failed to forward a proposal to the leader");
+                tracing::debug!(leader = self.context.applied.name_of(NodeId(leader)), %error, "failed to forward a proposal to the leader");
                 not_confirmed(&error, leader, began)
             }
         }

@@ -11,7 +11,6 @@ use bytes::Bytes;
 use guideway_plan::NodeId;
 use guideway_state::admin_request::{Act, AdminRequest};
 use guideway_state::{Command, Outcome, wire};
-use hyper::StatusCode;
 
 use crate::backup::recover::Recovery;
 use crate::config::audit::WriteAuditRecord;
@@ -21,7 +20,7 @@ use crate::membership::key_rotation::ClusterKeyRotator;
 use crate::membership::renewal::NodeKeyRotator;
 use crate::raft::context::Context;
 use crate::raft::messages::AdminResult;
-use crate::raft::propose::{ProposeError, ProposeResponse, Proposer};
+use crate::raft::propose::{ProposeResponse, Proposer};
 use crate::transport::authentication::{Caller, RemotePeer};
 use crate::transport::{Call, Reply};
 
@@ -136,7 +135,7 @@ impl Admin {
                 ),
             },
         };
-        let done = work.await.map_err(|problem| self.context.applied.named(&problem));
+        let done = work.await;
         guard.record.index = done.as_ref().ok().and_then(|(_, index)| *index);
         guard.record.outcome = done.as_ref().map(|_| ()).map_err(Clone::clone);
         done.map(|(reply, _)| reply)
@@ -174,14 +173,6 @@ impl Admin {
         };
         let written = self.audited(caller, act, work).await;
         match (response, written) {
-            // Only this node knows the name of the node that these errors are about.
-            (
-                Some(ProposeResponse::Failed(ProposeError::DiskFull { .. } | ProposeError::Unconfirmed { .. })),
-                Err(problem),
-            ) => {
-                let status = StatusCode::CONFLICT;
-                Reply::NotDone { status, problem }
-            }
             (Some(response), _) => Reply::json(&response),
             (None, written) => Reply::unavailable(written.err().unwrap_or_default()),
         }

@@ -80,7 +80,7 @@ impl Handler {
         if !request.entries.is_empty()
             && let Err(full) = self.context.space.check_append(self.context.id())
         {
-            return Reply::unavailable(self.context.applied.named(&full));
+            return Reply::unavailable(full.with_name(&self.context).to_string());
         }
         let response = running.raft.append_entries(request).await;
         if response.as_ref().is_ok_and(Result::is_ok) {
@@ -134,7 +134,7 @@ impl Handler {
                     return (JoinResponse::Undecided(problem), None);
                 }
             },
-            Err(error) => return (JoinResponse::Undecided(self.context.applied.named(&error)), None),
+            Err(error) => return (JoinResponse::Undecided(error.to_string()), None),
         };
         let subject = request.names.subject(&Identity::new(
             node,
@@ -180,7 +180,7 @@ impl Handler {
             self.context
                 .space
                 .check_local(self.context.id())
-                .map_err(|full| Reply::unavailable(self.context.applied.named(&full)))?;
+                .map_err(|full| Reply::unavailable(full.with_name(&self.context).to_string()))?;
             let written = blocking(move || writer.push_chunk(&chunk).map(|()| writer))
                 .await
                 .map_err(crashed)?;

@@ -18,7 +18,7 @@ use crate::identity::file::Identity;
 use crate::membership::finalize::{FinalizeMode, Finalized};
 use crate::membership::key_rotation::{self, RotatedKeys, Rotation};
 use crate::raft::propose::{Committed, ProposeError, ProposeResponse};
-use crate::transport::{Call, CallError, Dialer, Peers, Target};
+use crate::transport::{Call, Dialer, Peers, Target};
 
 /// Request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -103,13 +103,7 @@ impl LocalClient {
             .peers
             .call_bytes::<ProposeResponse>(&self.target, Call::Submit, bytes.into(), REQUEST_TIMEOUT)
             .await;
-        let response = response.map_err(|error| match error {
-            CallError::Refused {
-                status: 409, problem, ..
-            } => LocalClientError::Failed(problem),
-            other => self.unreachable(&other),
-        });
-        match response? {
+        match response.map_err(|error| self.unreachable(&error))? {
             ProposeResponse::Committed(committed) => Ok(committed),
             ProposeResponse::NotLeader => Err(LocalClientError::Propose(ProposeError::NoLeader {
                 waited: REQUEST_TIMEOUT,

@@ -29,8 +29,8 @@ pub enum PeerRpcError {
     /// The response exceeds the size limit.
     #[error("the response of node {node} is {bytes} bytes long; the limit is {limit}: narrow the request")]
     AnswerTooLong {
-        /// The target node.
-        node: NodeId,
+        /// The name of the target node.
+        node: String,
         /// Its length.
         bytes: usize,
         /// The limit.
@@ -39,16 +39,16 @@ pub enum PeerRpcError {
     /// The request timed out.
     #[error("request to node {node} failed: timeout after {waited:?}")]
     TimedOut {
-        /// The target node.
-        node: NodeId,
+        /// The name of the target node.
+        node: String,
         /// The time spent waiting.
         waited: Duration,
     },
     /// The node is unreachable or refused the request, or the response was lost.
     #[error("request to node {node} failed: {problem}")]
     NoAnswer {
-        /// The target node.
-        node: NodeId,
+        /// The name of the target node.
+        node: String,
         /// The cause of the failure.
         problem: String,
     },
@@ -77,16 +77,20 @@ impl ApplicationRpc {
                 limit: REQUEST_LIMIT,
             });
         }
+        let name = || self.context.applied.name_or_id(node);
         if node == self.context.node_id() {
             let reply = tokio::time::timeout(timeout, (self.context.config.answers)(request)).await;
             return match reply {
                 Ok(reply) if reply.len() > RESPONSE_LIMIT => Err(PeerRpcError::AnswerTooLong {
-                    node,
+                    node: name(),
                     bytes: reply.len(),
                     limit: RESPONSE_LIMIT,
                 }),
                 Ok(reply) => Ok(reply),
-                Err(_) => Err(PeerRpcError::TimedOut { node, waited: timeout }),
+                Err(_) => Err(PeerRpcError::TimedOut {
+                    node: name(),
+                    waited: timeout,
+                }),
             };
         }
         let target = self
@@ -100,9 +104,9 @@ impl ApplicationRpc {
             .call_opaque(&target, Call::Ask, request, timeout)
             .await;
         reply.map_err(|error| match error {
-            CallError::TimedOut { waited, .. } => PeerRpcError::TimedOut { node, waited },
+            CallError::TimedOut { waited, .. } => PeerRpcError::TimedOut { node: name(), waited },
             other => PeerRpcError::NoAnswer {
-                node,
+                node: name(),
                 problem: other.to_string(),
             },
         })

@@ -427,7 +427,10 @@ impl Link {
             .ok_or_else(|| Problem::new("not connected".to_owned()))?;
         match &connected.peer {
             Caller::Member(peer) if wanted.is_none_or(|wanted| wanted == peer.number) => Ok(connected.sender.clone()),
-            Caller::Member(peer) => Err(Problem::new(format!("the address belongs to node {}", peer.number))),
+            Caller::Member(peer) => Err(Problem::new(format!(
+                "the address belongs to another member, with the ID {}",
+                peer.number
+            ))),
             Caller::Joiner(_) => Err(Problem::new("the peer is not a member".to_owned())),
         }
     }

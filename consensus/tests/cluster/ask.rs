@@ -29,7 +29,7 @@ async fn rpc_reaches_every_member_including_self() {
     cluster.members[1].crash();
     let unanswered = cluster.members[0].node().call_peer(lost, request, TIMEOUT).await;
     assert!(
-        matches!(unanswered, Err(PeerRpcError::NoAnswer { node, .. }) if node == lost),
+        matches!(&unanswered, Err(PeerRpcError::NoAnswer { node, .. }) if *node == cluster.members[1].facts.name),
         "{unanswered:?}"
     );
 }
@@ -50,7 +50,7 @@ async fn rpc_size_limits_and_timeout_apply() {
         );
         let silent = ask(0, Duration::from_millis(50)).await;
         assert!(
-            matches!(silent, Err(PeerRpcError::TimedOut { node, .. }) if node == second),
+            matches!(&silent, Err(PeerRpcError::TimedOut { node, .. }) if *node == cluster.members[1].facts.name),
             "{silent:?}"
         );
     }

@@ -60,7 +60,7 @@ async fn writes_continue_after_leadership_transfer() {
     assert_eq!(
         refused,
         TransferError::NotLeader {
-            leader: Some(cluster.members[leader].id)
+            leader: Some(cluster.members[leader].facts.name.clone())
         }
     );
     let to = cluster.members[leader]

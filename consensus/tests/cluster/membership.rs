@@ -140,7 +140,10 @@ async fn member_restarts_at_new_address() {
 async fn last_voter_cannot_be_removed() {
     let cluster = Cluster::start(1, Tuning::default()).await;
     let refused = cluster.members[0].node().remove_node(NodeId(1)).await;
-    assert_eq!(refused, Err(MembershipError::LastVoter(NodeId(1))));
+    assert_eq!(
+        refused,
+        Err(MembershipError::LastVoter(cluster.members[0].facts.name.clone()))
+    );
     assert_eq!(cluster.members[0].node().promote(NodeId(1)).await, Ok(()));
     let unknown = cluster.members[0].node().promote(NodeId(9)).await;
     assert_eq!(unknown, Err(MembershipError::NotAMember(NodeId(9))));

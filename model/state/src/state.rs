@@ -25,7 +25,6 @@ mod last_good;
 mod level;
 mod members;
 mod names;
-mod node_names;
 mod nonlocal;
 mod policies;
 pub(crate) mod pools;

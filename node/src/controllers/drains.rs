@@ -77,7 +77,7 @@ impl DrainTask {
                     }
                     Err(TransferError::NotLeader { .. } | TransferError::NoSuccessor) => {}
                     Err(error) => {
-                        tracing::warn!(error = %self.consensus.named(&error), "leadership transfer failed; retrying")
+                        tracing::warn!(%error, "leadership transfer failed; retrying")
                     }
                 }
             }

@@ -172,7 +172,7 @@ impl LeaderTask {
             Ok(Ok(committed)) => {
                 match committed.outcome {
                     Outcome::Refused(refusal) => {
-                        tracing::debug!(reason = %self.consensus.named(&refusal), "leader proposal rejected");
+                        tracing::debug!(reason = %refusal, "leader proposal rejected");
                     }
                     _ if is_pass_over => self.metrics.passed_over.increment(1),
                     _ => {}
@@ -180,7 +180,7 @@ impl LeaderTask {
                 true
             }
             Ok(Err(error)) => {
-                tracing::debug!(error = %self.consensus.named(&error), "leader proposal failed; retrying");
+                tracing::debug!(%error, "leader proposal failed; retrying");
                 false
             }
             Err(_) => {

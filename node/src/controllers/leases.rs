@@ -118,6 +118,6 @@ async fn release(consensus: &Consensus, data_path: &DataPath) {
 
 async fn propose(consensus: &Consensus, command: Command) {
     if let Ok(Err(error)) = timeout(consensus.timeout(PROPOSE_TIMEOUT), consensus.propose(command)).await {
-        tracing::debug!(error = %consensus.named(&error), "failed to release a lease; retrying");
+        tracing::debug!(%error, "failed to release a lease; retrying");
     }
 }

@@ -192,7 +192,7 @@ impl PinTask {
     fn propose(&self, command: Command) -> BoxFuture<'static, Answer> {
         let (consensus, metrics) = (self.consensus.clone(), self.metrics.clone());
         async move {
-            let answer = answer_of(&consensus, &consensus.propose(command).await);
+            let answer = answer_of(&consensus.propose(command).await);
             metrics.pin_proposal(matches!(answer, Answer::Committed { .. }));
             answer
         }
@@ -213,11 +213,11 @@ impl PinTask {
     }
 }
 
-fn answer_of(consensus: &Consensus, committed: &Result<guideway_consensus::Committed, ProposeError>) -> Answer {
+fn answer_of(committed: &Result<guideway_consensus::Committed, ProposeError>) -> Answer {
     match committed {
         Ok(committed) => match &committed.outcome {
             Outcome::Refused(refusal) => {
-                tracing::debug!(reason = %consensus.named(refusal), "pin batch rejected; retrying");
+                tracing::debug!(reason = %refusal, "pin batch rejected; retrying");
                 Answer::Refused
             }
             Outcome::Done | Outcome::Object(_) | Outcome::NodeId(_) | Outcome::Together(_) => {
@@ -225,7 +225,7 @@ fn answer_of(consensus: &Consensus, committed: &Result<guideway_consensus::Commi
             }
         },
         Err(error) => {
-            tracing::debug!(error = %consensus.named(&error), "failed to commit pin batch; retrying");
+            tracing::debug!(%error, "failed to commit pin batch; retrying");
             Answer::Failed
         }
     }

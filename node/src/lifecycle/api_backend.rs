@@ -92,6 +92,7 @@ impl ConsensusCluster {
                 path,
                 free_bytes,
                 mark_bytes,
+                ..
             } => ProposeFailure::DiskFull {
                 node: self.name_of(NodeId(node)),
                 path: path.display().to_string(),

@@ -105,7 +105,7 @@ pub(super) async fn log_transfer(consensus: &Consensus, transfer: impl Future<Ou
         Ok(Ok(node)) => tracing::info!(to = %node_name(consensus, node), "transferred leadership"),
         Ok(Err(TransferError::NotLeader { .. } | TransferError::NoSuccessor)) => {}
         Ok(Err(error)) => {
-            tracing::warn!(error = %consensus.named(&error), "leadership transfer failed; the remaining nodes will elect a leader")
+            tracing::warn!(%error, "leadership transfer failed; the remaining nodes will elect a leader")
         }
         Err(_) => tracing::warn!("leadership transfer timed out; the remaining nodes will elect a leader"),
     }

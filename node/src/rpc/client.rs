@@ -54,7 +54,7 @@ impl RpcClient {
     ) -> Option<A> {
         let response = self.consensus.call_peer(node, encode(request), TIMEOUT).await;
         let response = response
-            .map_err(|error| tracing::debug!(error = %self.consensus.named(&error), "peer RPC failed"))
+            .map_err(|error| tracing::debug!(%error, "peer RPC failed"))
             .ok()?;
         read(serde_json::from_slice(&response).ok()?)
     }

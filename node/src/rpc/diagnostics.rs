@@ -131,7 +131,7 @@ pub(crate) async fn of_all_nodes(consensus: &Consensus) -> Vec<NodeDiagnostics> 
                     DiagnosticFiles::default(),
                     Some("it runs a version without support bundles".to_owned()),
                 ),
-                Err(error) => (DiagnosticFiles::default(), Some(consensus.named(&error))),
+                Err(error) => (DiagnosticFiles::default(), Some(error.to_string())),
             };
             NodeDiagnostics { name, contents, error }
         });

@@ -73,7 +73,7 @@ impl Reporter {
             Ok(committed) => {
                 if let Outcome::Refused(refusal) = committed.outcome {
                     self.failed.increment(1);
-                    tracing::warn!(reason = %self.consensus.named(&refusal), what, "report rejected by the cluster; retrying");
+                    tracing::warn!(reason = %refusal, what, "report rejected by the cluster; retrying");
                     return None;
                 }
                 self.committed.increment(1);
@@ -81,7 +81,7 @@ impl Reporter {
             }
             Err(error) => {
                 self.failed.increment(1);
-                tracing::debug!(error = %self.consensus.named(&error), what, "failed to commit report; retrying");
+                tracing::debug!(%error, what, "failed to commit report; retrying");
                 None
             }
         }

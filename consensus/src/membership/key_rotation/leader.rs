@@ -78,7 +78,7 @@ async fn advance(rotator: &ClusterKeyRotator, record: &ClusterKeys) {
         && let Some(next) = record.advanced()
         && let Err(error) = rotator.proposer.propose(&Command::SetClusterKeys(next)).await
     {
-        tracing::warn!(error = %rotator.context.applied.named(&error), "the key rotation did not advance; retrying");
+        tracing::warn!(%error, "the key rotation did not advance; retrying");
     }
 }
 
@@ -127,7 +127,7 @@ async fn reencrypt(rotator: &ClusterKeyRotator, state: &State, record: &ClusterK
         pass.is_done &= commands.is_empty();
         let results = join_all(commands.iter().map(|command| rotator.proposer.propose(command))).await;
         if let Some(error) = results.into_iter().find_map(Result::err) {
-            tracing::debug!(error = %rotator.context.applied.named(&error), "Secrets were not re-encrypted; retrying");
+            tracing::debug!(%error, "Secrets were not re-encrypted; retrying");
             break;
         }
     }
