@@ -147,7 +147,8 @@ pub(crate) fn a_drain_says_what_it_waits_for_and_closes_idle_sessions(cluster: &
         let mut drain = cli.start(&format!("drain {target} --force"));
         wait_for_output(
             &drain,
-            "1 busy (--close-after DURATION would cut them); 1 idle (--close-idle DURATION would close them)",
+            "1 busy (--close-after, or a deadline with atDeadline: Close, would cut them); \
+             1 idle (--close-idle, or closeIdleAfter, would close them)",
         );
         let notes = cli.must(&format!("drain {target} --close-idle 100ms --no-wait")).err;
         assert!(

@@ -267,7 +267,7 @@ pub(crate) fn users_reconnect_to_their_desktops(site: &mut Site) {
             .count();
         wait::until("the drain says what it waits for", || {
             let output = drain("--timeout 1s").expect_err("clients are left");
-            let text = format!("{kept} kept by affinity (--reset keep-affinity would");
+            let text = format!("{kept} kept by affinity (--reset keep-affinity, or affinity: Move, would");
             output.contains(&text).then_some(()).ok_or(output)
         });
         for node in [1, 2] {

@@ -5,13 +5,13 @@ import { createRoot } from "react-dom/client";
 import { ApiError, listen } from "./api/http";
 import { App } from "./app";
 import { begin, keepSignedIn, unauthorized } from "./state/account";
-import { answered, unanswered, warned } from "./state/link";
+import { answered, stale, unanswered } from "./state/link";
 import { applyTheme } from "./state/theme";
 import "./style/tokens.css";
 import "./style/base.css";
 
 applyTheme();
-listen({ answered, unanswered, unauthorized, warned });
+listen({ answered, unanswered, unauthorized, stale });
 void begin();
 keepSignedIn();
 

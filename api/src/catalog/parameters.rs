@@ -23,7 +23,7 @@ pub(crate) fn of(resource: &Resource, verb: Verb) -> impl Iterator<Item = &'stat
         Source::Computed(Computed::SessionGroup) if selects => &[SESSION, SESSION_GROUPS],
         Source::Computed(Computed::ClosedSession) if selects => &[PERIOD],
         Source::Computed(Computed::TrafficStats) => &[TRAFFIC_STATS],
-        Source::Computed(Computed::ExposedService) if verb.writes() => &[CONFIRM_WITHIN],
+        Source::Computed(Computed::ExposedService) if verb.writes() => &[CONFIRM_WITHIN, NAME_FLAGS],
         Source::Computed(Computed::Server) if !selects => &[WAIT],
         Source::Computed(_) | Source::Stored(_) => &[],
     };
@@ -77,6 +77,12 @@ const CONFIRM_WITHIN: &[Parameter] = &[(
     "confirmWithin",
     STRING,
     "The cluster rolls the change back unless a Confirmation follows within this duration.",
+)];
+
+const NAME_FLAGS: &[Parameter] = &[(
+    "nameFlags",
+    BOOLEAN,
+    "The rule of an invalid field names other settings by the flags of guideway expose.",
 )];
 
 const SESSION_ORDER: &[Parameter] = &[(

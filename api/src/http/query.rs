@@ -290,7 +290,7 @@ impl Parameters {
         Ok(selector.matches(&ObjectMeta::default()))
     }
 
-    fn flag(&self, name: &str) -> Result<bool, Status> {
+    pub(crate) fn flag(&self, name: &str) -> Result<bool, Status> {
         match self
             .0
             .iter()

@@ -29,7 +29,7 @@ impl Staleness {
         2 * self.reachable > self.voters
     }
 
-    /// The warning of every response. Clients recognise it by its first words.
+    /// The warning of every response.
     pub(crate) fn warning(&self, now: Timestamp) -> String {
         let state = match self.reaches_majority() {
             true => "no leader: this node has none, although the other voters answer it".to_owned(),

@@ -17,6 +17,7 @@ mod services;
 mod survival;
 mod traffic;
 
+use guideway_wire::table::{ColumnDefinition, NAME_FORMAT};
 use serde_json::{Value, json};
 
 use crate::catalog::Resource;
@@ -45,15 +46,15 @@ pub(crate) fn columns(resource: &Resource) -> Value {
     let define = |column: &Column| {
         let (kind, format) = match column.kind {
             CellType::Text => ("string", ""),
-            CellType::Name => ("string", "name"),
+            CellType::Name => ("string", NAME_FORMAT),
             CellType::Number => ("integer", ""),
         };
-        json!({
-            "name": column.name,
-            "type": kind,
-            "format": format,
-            "description": column.description,
-            "priority": u8::from(column.wide),
+        json!(ColumnDefinition {
+            name: column.name.to_owned(),
+            cell_type: kind.to_owned(),
+            format: format.to_owned(),
+            description: column.description.to_owned(),
+            priority: u8::from(column.wide),
         })
     };
     kinds::columns(resource).iter().map(define).collect()

@@ -28,7 +28,7 @@ use crate::http::status::Status;
 use crate::ownership::Takeover;
 use crate::request::target::Target;
 use crate::resources::create_only::Received;
-use crate::resources::types::change_set::{AppliedObject, ApplyResult, ChangeSetSpec, ChangeSetStatus};
+use crate::resources::types::change_set::{AppliedObject, ApplyResult, ChangeSetSpec, ChangeSetStatus, OBJECT_NAMES};
 use crate::resources::types::{RawObject, from_json};
 use crate::rest::apply::Request;
 use crate::rest::decode;
@@ -41,11 +41,14 @@ const MAX_OBJECTS: usize = 15_000;
 /// Maximum deletions in a set: as many as a rollback can restore.
 const MAX_DELETIONS: usize = MAX_OBJECTS;
 
+/// A longer name in [`OBJECT_NAMES`] is cut, because every warning of its object repeats it.
+const MAX_NAME_BYTES: usize = 1024;
+
 const CONFIRM_WITHIN_MS: RangeInclusive<u64> = 1000..=24 * 3600 * 1000;
 
 /// One object that is to be applied or deleted.
 struct Item {
-    /// Its path in the request, such as `spec.objects[2]`.
+    /// Its path in the request, such as `spec.objects[2]`, or its entry in [`OBJECT_NAMES`].
     path: String,
     target: Target,
     kind: Kind,
@@ -86,12 +89,31 @@ pub(crate) async fn create(
     // The response has the resulting objects instead of the spec.
     let spec = received.body.as_object_mut().and_then(|body| body.shift_remove("spec"));
     let mut spec: ChangeSetSpec = from_json(&spec.unwrap_or_default());
-    let expansion = services::expand(server, target, &mut spec).await?;
+    let names = object_names(&received.body).map_err(|cause| received.invalid(vec![cause]))?;
+    let expansion = services::expand(server, target, &mut spec, names).await?;
     let mut set = Set::read(target, spec).map_err(|cause| received.invalid(vec![expansion.locate(cause)]))?;
     expansion.relabel(&mut set.items);
     let (status, warnings) = submit(server, target, parameters, &set).await?;
     received.warnings.extend(warnings);
     Ok(received.respond(status))
+}
+
+/// The entries of the annotation [`OBJECT_NAMES`].
+fn object_names(body: &Value) -> Result<Vec<String>, Cause> {
+    let Some(annotation) = body["metadata"]["annotations"].get(OBJECT_NAMES) else {
+        return Ok(Vec::new());
+    };
+    let parsed = serde_json::from_str::<Vec<String>>(annotation.as_str().unwrap_or_default());
+    let mut names = parsed.map_err(|_| Cause {
+        field: format!("metadata.annotations[{OBJECT_NAMES}]"),
+        reason: CauseReason::FieldValueInvalid,
+        message: "must be a string with a JSON list of names; correct it, or omit it".to_owned(),
+    })?;
+    names.truncate(MAX_OBJECTS);
+    for name in &mut names {
+        name.truncate(name.floor_char_boundary(MAX_NAME_BYTES));
+    }
+    Ok(names)
 }
 
 /// A valid `spec`.

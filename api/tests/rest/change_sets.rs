@@ -145,6 +145,31 @@ async fn field_conflicts_require_force() {
 }
 
 #[tokio::test]
+async fn errors_call_the_objects_by_the_names_of_the_request() {
+    let server = Server::start().await;
+    let client = Client::new(server.address);
+    let service = json!({"apiVersion": "guideway.dev/v1alpha1", "kind": "ExposedService", "metadata": {"name": "web"}, "spec": {}});
+    let path = "/apis/guideway.dev/v1alpha1/namespaces/default/changesets";
+    for (wrong, names, expected) in [
+        (backend("-", &[]), r#"["a.yaml", "b.yaml"]"#, "b.yaml: "),
+        (service, r#"["a.yaml", "b.yaml"]"#, "b.yaml: "),
+        (json!({"kind": "Pod"}), r#"["a.yaml", "b.yaml"]"#, "b.yaml.kind: "),
+        (backend("-", &[]), r#"["a.yaml"]"#, "spec.objects[1]: "),
+        (
+            backend("db", &[]),
+            "a.yaml",
+            "must be a string with a JSON list of names",
+        ),
+    ] {
+        let metadata = json!({"name": "set", "annotations": {"guideway.dev/object-names": names}});
+        let set = json!({"metadata": metadata, "spec": {"objects": [namespace("shop"), wrong]}});
+        let refused = client.post(path, &set).await.expect(422);
+        let message = refused["message"].as_str().expect("text");
+        assert!(message.contains(expected), "{message}");
+    }
+}
+
+#[tokio::test]
 async fn dry_run_reports_results_without_writing() {
     let server = Server::start().await;
     let client = Client::new(server.address);

@@ -8,15 +8,19 @@ use serde_json::Value;
 use crate::RawObject;
 use crate::rollout::RolloutSpec;
 
+/// The annotation of a ChangeSet that says what its errors and warnings call the manifests, in place of `spec.objects[N]`. Its value is a
+/// JSON list of strings, in the order of `spec.objects`.
+pub const OBJECT_NAMES: &str = "guideway.dev/object-names";
+
 /// The objects to apply and to delete.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ChangeSetSpec {
-    /// Manifests of any stored kinds, at most 1000, each applied as by server-side apply. A manifest may depend on an
+    /// Manifests of any stored kinds, at most 15000, each applied as by server-side apply. A manifest may depend on an
     /// earlier one, such as its namespace.
     #[schemars(with = "Vec<RawObject>")]
     pub objects: Value,
-    /// Objects to delete afterwards, in this order, at most 5000. Each needs apiVersion, kind and metadata.name, and must exist.
+    /// Objects to delete afterwards, in this order, at most 15000. Each needs apiVersion, kind and metadata.name, and must exist.
     /// One that is also in `objects` is deleted first, and created anew. A service takes the policies, Drains and Bans with it that are only its own.
     #[schemars(with = "Vec<RawObject>")]
     pub deletions: Value,

@@ -16,6 +16,7 @@ pub mod endpoint_health;
 pub mod event;
 pub mod exposed_service;
 pub mod node;
+pub mod object_head;
 pub mod packet_trace;
 pub mod performance;
 pub mod pin;
@@ -28,6 +29,7 @@ pub mod server;
 pub mod session;
 pub mod session_group;
 pub mod switchover;
+pub mod table;
 pub mod traffic_stats;
 
 use std::borrow::Cow;
@@ -50,6 +52,12 @@ pub struct StatusDetails {
     /// The kind of the object that is invalid.
     pub kind: String,
     pub causes: Vec<StatusCause>,
+}
+
+/// The `Status` of a request that has succeeded and returns no object.
+#[derive(Clone, Debug, Deserialize)]
+pub struct Success {
+    pub message: String,
 }
 
 /// One reason for a refusal.

@@ -125,7 +125,8 @@ impl Service {
             }
         }
         if self.endpoints.is_empty() && !self.removed.is_empty() {
-            let rule = "would leave no endpoint; give another with spec.addEndpoints, or delete the service";
+            let add = self.naming.of("addEndpoints");
+            let rule = format!("would leave no endpoint; give another with {add}, or delete the service");
             return Err(invalid("removeEndpoints", rule));
         }
         Ok(())
@@ -159,7 +160,10 @@ impl Service {
             if own.is_empty() {
                 return Err(invalid(
                     "weights",
-                    format!("{text}: the service has no such endpoint; add it with spec.endpoints"),
+                    format!(
+                        "{text}: the service has no such endpoint; add it with {}",
+                        self.naming.of("endpoints")
+                    ),
                 ));
             }
             own.into_iter().for_each(|given| given["weight"] = json!(weight));
@@ -181,16 +185,19 @@ impl Service {
             || has_switch
             || self.has_backend_settings()
         {
-            Err(invalid(
-                "redirectToHTTPS",
-                "makes a service without endpoints, which takes only spec.ports, spec.addresses, spec.allow and spec.clientPolicy",
-            ))
+            let others = ["ports", "addresses", "allow"]
+                .map(|field| self.naming.of(field))
+                .join(", ");
+            let policy = self.naming.of("clientPolicy");
+            let rule = format!("makes a service without endpoints, which takes only {others} and {policy}");
+            Err(invalid("redirectToHTTPS", rule))
         } else {
             Ok(())
         }
     }
 
-    fn problem(&self) -> Option<(&'static str, &'static str)> {
+    /// The first field that contradicts the others, and its rule.
+    fn problem(&self) -> Option<(&'static str, String)> {
         let has_ports = BTreeSet::from_iter(
             self.endpoints
                 .iter()
@@ -199,44 +206,54 @@ impl Service {
         );
         let (is_tls, is_udp) = (self.protocol() == Protocol::Tls, self.is_udp());
         let has_no_probe = is_udp || matches!(self.check, Some(Check::Off | Check::Passive));
+        let [hostnames, acme, certificate, allow, check, single_writer] =
+            ["hostnames", "acme", "certificate", "allow", "check", "singleWriter"].map(|field| self.naming.of(field));
         Some(match self.ports.len() {
-            0 => ("ports", "is required for a new service"),
-            _ if self.endpoints.is_empty() => ("endpoints", "is required for a new service"),
-            _ if self.backend_endpoints().len() > MAX_ITEMS => {
-                ("endpoints", "must be at most 1000, counting each port of a server")
-            }
-            _ if is_tls && self.hostnames.is_empty() => ("hostnames", "is required for TLS"),
-            _ if !is_tls && !self.hostnames.is_empty() => ("hostnames", "is only for the protocol TLS"),
-            _ if self.acme && !is_tls => ("acme", "needs spec.hostnames"),
+            0 => ("ports", "is required for a new service".into()),
+            _ if self.endpoints.is_empty() => ("endpoints", "is required for a new service".into()),
+            _ if self.backend_endpoints().len() > MAX_ITEMS => (
+                "endpoints",
+                "must be at most 1000, counting each port of a server".into(),
+            ),
+            _ if is_tls && self.hostnames.is_empty() => ("hostnames", "is required for TLS".into()),
+            _ if !is_tls && !self.hostnames.is_empty() => ("hostnames", "is only for the protocol TLS".into()),
+            _ if self.acme && !is_tls => ("acme", format!("needs {hostnames}")),
             _ if self.certificate.is_some() && !is_tls => {
-                ("certificate", "needs spec.hostnames; \"*\" stands for any name")
+                ("certificate", format!("needs {hostnames}; \"*\" stands for any name"))
             }
-            _ if self.certificate.is_some() && self.acme => ("certificate", "cannot be combined with spec.acme"),
-            _ if self.acme && self.is_default_site() => {
-                ("acme", "cannot order a certificate for \"*\"; use spec.certificate")
-            }
-            _ if self.quic && !is_tls => ("quic", "needs spec.hostnames"),
-            _ if self.issuer.is_some() && !self.acme => ("issuer", "needs spec.acme"),
+            _ if self.certificate.is_some() && self.acme => ("certificate", format!("cannot be combined with {acme}")),
+            _ if self.acme && self.is_default_site() => (
+                "acme",
+                format!("cannot order a certificate for \"*\"; use {certificate}"),
+            ),
+            _ if self.quic && !is_tls => ("quic", format!("needs {hostnames}")),
+            _ if self.issuer.is_some() && !self.acme => ("issuer", format!("needs {acme}")),
             _ if self.acl.is_some() && self.client_policy.get("authorization").is_some() => {
-                ("clientPolicy", "must not have authorization beside spec.allow")
+                ("clientPolicy", format!("must not have authorization beside {allow}"))
             }
-            _ if self.single_writer && (is_udp || self.quic) => ("singleWriter", "does not work with UDP or QUIC"),
+            _ if self.single_writer && (is_udp || self.quic) => {
+                ("singleWriter", "does not work with UDP or QUIC".into())
+            }
             _ if self.close_on_down && has_no_probe => (
                 "closeOnDown",
-                "needs TCP and an active health check; give another spec.check, or reset it",
+                format!("needs TCP and an active health check; give another {check}, or reset it"),
             ),
-            _ if self.check_interval.is_some() && !self.check.as_ref().is_some_and(Check::has_probe) => {
-                ("checkInterval", "needs an active health check; give another spec.check")
-            }
-            _ if self.check_secret.is_some() && !self.check.as_ref().is_some_and(Check::logs_in) => {
-                ("checkSecret", "needs spec.check postgresql, mysql, galera or redis")
-            }
+            _ if self.check_interval.is_some() && !self.check.as_ref().is_some_and(Check::has_probe) => (
+                "checkInterval",
+                format!("needs an active health check; give another {check}"),
+            ),
+            _ if self.check_secret.is_some() && !self.check.as_ref().is_some_and(Check::logs_in) => (
+                "checkSecret",
+                format!("needs {check} postgresql, mysql, galera or redis"),
+            ),
             1 => return None,
-            count if count > BTreeSet::from_iter(&self.ports).len() => ("ports", "has a port twice"),
-            _ if is_tls || self.single_writer => ("ports", "must be one port with spec.hostnames or spec.singleWriter"),
+            count if count > BTreeSet::from_iter(&self.ports).len() => ("ports", "has a port twice".into()),
+            _ if is_tls || self.single_writer => {
+                ("ports", format!("must be one port with {hostnames} or {single_writer}"))
+            }
             _ if has_ports.len() > 1 => (
                 "endpoints",
-                "with several ports, give a port for every endpoint or for none",
+                "with several ports, give a port for every endpoint or for none".into(),
             ),
             _ => return None,
         })

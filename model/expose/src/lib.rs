@@ -7,6 +7,7 @@ mod check;
 mod describe;
 mod endpoints;
 mod manifest;
+mod naming;
 mod objects;
 mod policy;
 mod ports;
@@ -22,6 +23,7 @@ use self::endpoints::Weight;
 use self::manifest::Protocol;
 
 pub use self::describe::{addresses, describe, rejection};
+pub use self::naming::Naming;
 pub use self::request::{Forwarding, Setting, Spec, dns_label};
 
 /// The label of a service's objects; its value is the service's name.
@@ -71,7 +73,7 @@ pub enum Error {
     Invalid {
         /// The path, such as `spec.ports`.
         field: String,
-        /// The rule and the remedy. It names other fields by their paths.
+        /// The rule and the remedy. It names other fields in the request's [`Naming`].
         rule: String,
     },
     /// One of the names is taken by an object without the label.
@@ -96,6 +98,7 @@ pub enum Error {
 struct Service {
     name: String,
     namespace: String,
+    naming: Naming,
     protocol: Option<Protocol>,
     ports: Vec<u16>,
     endpoints: Vec<Value>,
@@ -140,8 +143,8 @@ pub fn may_belong(service: &str, object: &str) -> bool {
 ///
 /// # Errors
 /// The request is invalid, or its names are taken.
-pub fn plan(namespace: &str, name: &str, spec: &Value, stored: &[Value]) -> Result<Plan, Error> {
-    Service::read(namespace, name, spec)?.plan(stored)
+pub fn plan(namespace: &str, name: &str, spec: &Value, stored: &[Value], naming: Naming) -> Result<Plan, Error> {
+    Service::read(namespace, name, spec, naming)?.plan(stored)
 }
 
 /// Like [`plan`] for a service in a file, which is complete: a setting that it omits returns to its default.
@@ -149,7 +152,7 @@ pub fn plan(namespace: &str, name: &str, spec: &Value, stored: &[Value]) -> Resu
 /// # Errors
 /// The service is invalid, or its names are taken.
 pub fn plan_whole(namespace: &str, name: &str, spec: &Value, stored: &[Value]) -> Result<Plan, Error> {
-    Service::read(namespace, name, spec)?.plan_whole(stored)
+    Service::read(namespace, name, spec, Naming::Fields)?.plan_whole(stored)
 }
 
 /// Checks the text of an endpoint, for a parser of flags.

@@ -3,7 +3,7 @@
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Map, Value};
 
-use crate::{Error, invalid};
+use crate::{Error, Naming, invalid};
 
 /// One of the two fields.
 pub(crate) struct Field {
@@ -31,7 +31,7 @@ pub(crate) const BACKEND: Field = Field {
 
 impl Field {
     /// The field of a request. The policy's own validation judges the values.
-    pub(crate) fn read(&self, spec: &Value) -> Result<Value, Error> {
+    pub(crate) fn read(&self, spec: &Value, naming: Naming) -> Result<Value, Error> {
         let settings = &spec[self.name];
         if !settings.is_object() && !settings.is_null() {
             return Err(invalid(self.name, "must be an object with the settings of the policy"));
@@ -47,7 +47,10 @@ impl Field {
             .iter()
             .find(|(path, _)| settings.pointer(&pointer(path)).is_some())
         {
-            Some((path, field)) => Err(invalid(self.name, format!("must not have {path}; use spec.{field}"))),
+            Some((path, field)) => Err(invalid(
+                self.name,
+                format!("must not have {path}; use {}", naming.of(field)),
+            )),
             None => Ok(settings.clone()),
         }
     }

@@ -111,14 +111,14 @@ impl Service {
                     && !self.shows_clients()
                     && !stays_closed =>
             {
-                Err(invalid(
-                    "allow",
-                    format!(
-                        "is required on port {port}, because the servers see the load balancer's address in place of their clients', and \
-                     {consequence}; name the clients, or use spec.proxyProtocol or spec.preserveClientAddress. If the servers do not trust that address, use \
-                     spec.allow any"
-                    ),
-                ))
+                let [header, preserve, allow] =
+                    ["proxyProtocol", "preserveClientAddress", "allow"].map(|field| self.naming.of(field));
+                let rule = format!(
+                    "is required on port {port}, because the servers see the load balancer's address in place of their clients', and \
+                     {consequence}; name the clients, or use {header} or {preserve}. If the servers do not trust that address, use \
+                     {allow} any"
+                );
+                Err(invalid("allow", rule))
             }
             _ => Ok(()),
         }
@@ -132,12 +132,15 @@ impl Service {
             .into_iter()
             .find(|(port, _)| is_default && self.has_port(*port))
         {
-            Some((port, check)) => Err(invalid(
-                "check",
-                format!(
-                    "is required with spec.singleWriter on port {port}, because a replica accepts connections too; use spec.check {check}, with spec.checkSecret"
-                ),
-            )),
+            Some((port, value)) => {
+                let [single_writer, check, secret] =
+                    ["singleWriter", "check", "checkSecret"].map(|field| self.naming.of(field));
+                let rule = format!(
+                    "is required with {single_writer} on port {port}, because a replica accepts connections too; \
+                     use {check} {value}, with {secret}"
+                );
+                Err(invalid("check", rule))
+            }
             None => Ok(()),
         }
     }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::endpoints::{Weight, endpoint, standby};
-use crate::{Error, Service, check, invalid, policy};
+use crate::{Error, Naming, Service, check, invalid, policy};
 
 /// A BackendTrafficPolicy has at most this many targets.
 const MAX_PORTS: usize = 16;
@@ -147,7 +147,7 @@ pub enum Setting {
 pub type Forwarding = guideway_resources::resource::ForwardingMode;
 
 impl Service {
-    pub(crate) fn read(namespace: &str, name: &str, spec: &Value) -> Result<Service, Error> {
+    pub(crate) fn read(namespace: &str, name: &str, spec: &Value, naming: Naming) -> Result<Service, Error> {
         if !spec.is_object() && !spec.is_null() {
             return Err(Error::Invalid {
                 field: "spec".to_owned(),
@@ -171,6 +171,7 @@ impl Service {
                 rule,
             })?,
             namespace: namespace.to_owned(),
+            naming,
             protocol: field(spec, "protocol", "TCP, UDP or TLS")?,
             ports,
             endpoints: list(spec, "endpoints", endpoint)?,
@@ -197,8 +198,8 @@ impl Service {
             proxy_protocol: text(spec, "proxyProtocol", proxy_version)?,
             certificate: text(spec, "certificate", not_empty)?,
             redirect: field(spec, "redirectToHTTPS", "true or false")?,
-            client_policy: policy::CLIENT.read(spec)?,
-            backend_policy: policy::BACKEND.read(spec)?,
+            client_policy: policy::CLIENT.read(spec, naming)?,
+            backend_policy: policy::BACKEND.read(spec, naming)?,
             reset: resets(spec)?,
         })
     }

@@ -10,7 +10,7 @@ fn db(mut spec: Value) -> Result<Plan, Error> {
             spec[field] = usual;
         }
     }
-    plan("shop", "db", &spec, &[])
+    plan("shop", "db", &spec, &[], Naming::Fields)
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn objects_of_other_owners_are_not_overwritten() {
     assert!(may_belong("db", "db-81") && !may_belong("db", "db-two"));
     let object = "tcproute/db-81".to_owned();
     assert_eq!(
-        plan("shop", "db", &spec, &[route]).expect_err("taken"),
+        plan("shop", "db", &spec, &[route], Naming::Fields).expect_err("taken"),
         Error::NameTaken { object }
     );
 }
@@ -111,7 +111,7 @@ fn an_update_of_objects_from_manifests_names_the_object() {
         json!({"affinity": true}),
     ] {
         let object = "backend/db".to_owned();
-        let error = plan("shop", "db", &spec, &stored).expect_err("taken");
+        let error = plan("shop", "db", &spec, &stored, Naming::Fields).expect_err("taken");
         assert_eq!(error, Error::NameTaken { object }, "{spec}");
     }
 }
@@ -140,4 +140,14 @@ fn a_well_known_port_gets_advice_until_it_is_followed() {
         assert!(!advice(followed.clone()).contains(flag), "{followed}");
     }
     assert_eq!(advice(json!({})), "");
+}
+
+#[test]
+fn a_rule_names_other_settings_in_the_terms_of_the_request() {
+    let spec = json!({"ports": [443], "endpoints": ["10.0.0.1"], "acme": true});
+    for (naming, rule) in [(Naming::Fields, "needs spec.hostnames"), (Naming::Flags, "needs --sni")] {
+        let error = plan("shop", "db", &spec, &[], naming).expect_err("no hostname");
+        assert_eq!(error, invalid("acme", rule));
+    }
+    assert_eq!(Naming::Flags.of("checkSecret"), "--check-secret");
 }

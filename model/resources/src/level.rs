@@ -133,3 +133,6 @@ pub const INDEPENDENT_USERS: u32 = 11;
 
 /// Introduced the redirect to HTTPS.
 pub const REDIRECTS: u32 = 11;
+
+/// Messages name commands and flags in words that suit the command line, REST and the dashboard alike.
+pub const COMMANDS_IN_MESSAGES: u32 = 11;

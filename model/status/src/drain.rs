@@ -150,7 +150,7 @@ fn drained(state: &dyn StateView, drain: &Drain, phase: DrainPhase) -> Derived {
         DrainPhase::Draining if drain.remaining().is_none() => Derived::unknown(DRAINED, "Pending", left()),
         DrainPhase::Draining if state.level() >= level::GENTLE_DRAINS => {
             let sessions = (drain.remaining() != Some(0)).then(left);
-            let parts = Vec::from_iter(sessions.into_iter().chain(awaited(drain)));
+            let parts = Vec::from_iter(sessions.into_iter().chain(awaited(drain, Remedies::at(state))));
             Derived::fails(DRAINED, "Draining", parts.join("; "))
         }
         DrainPhase::Draining => Derived::fails(DRAINED, "Draining", left()),
@@ -173,27 +173,53 @@ fn drained(state: &dyn StateView, drain: &Drain, phase: DrainPhase) -> Derived {
     }
 }
 
-/// What a Drain waits for, each with the setting that would end it. `guideway drain` replaces the settings with its flags.
-fn awaited(drain: &Drain) -> impl Iterator<Item = String> {
+/// The settings that overcome an obstacle to a drain, as its messages name them.
+#[derive(Clone, Copy)]
+pub struct Remedies {
+    /// For a Drain that is refused.
+    pub force: &'static str,
+    busy: &'static str,
+    idle: &'static str,
+    affinity: &'static str,
+}
+
+impl Remedies {
+    /// The wording of the cluster's level.
+    pub fn at(state: &dyn StateView) -> Remedies {
+        if state.level() < level::COMMANDS_IN_MESSAGES {
+            return Remedies {
+                force: "set spec.force",
+                busy: "spec.deadline with atDeadline: Close would cut them",
+                idle: "spec.closeIdleAfter would close them",
+                affinity: "spec.affinity: Move would move these clients",
+            };
+        }
+        Remedies {
+            force: "use --force (the field force)",
+            busy: "--close-after, or a deadline with atDeadline: Close, would cut them",
+            idle: "--close-idle, or closeIdleAfter, would close them",
+            affinity: "--reset keep-affinity, or affinity: Move, would move these clients",
+        }
+    }
+}
+
+/// What a Drain waits for, each with the setting that would end it.
+fn awaited(drain: &Drain, remedies: Remedies) -> impl Iterator<Item = String> {
     let (spec, DrainDetails { idle, kept_clients }) = (&drain.spec, drain.details());
     let busy = drain.remaining().unwrap_or(0).saturating_sub(idle);
     let closes = spec.deadline.is_some() && spec.at_deadline == AtDeadline::Close;
     let at_deadline = |has_it: bool, otherwise| if has_it { "until the deadline" } else { otherwise };
     let of_idle = match spec.close_idle_after {
         Some(_) => "being closed",
-        None => "spec.closeIdleAfter would close them",
+        None => remedies.idle,
     };
     [
-        (
-            busy,
-            "busy",
-            at_deadline(closes, "spec.deadline with atDeadline: Close would cut them"),
-        ),
+        (busy, "busy", at_deadline(closes, remedies.busy)),
         (idle, "idle", of_idle),
         (
             kept_clients,
             "kept by affinity",
-            at_deadline(spec.deadline.is_some(), "spec.affinity: Move would move these clients"),
+            at_deadline(spec.deadline.is_some(), remedies.affinity),
         ),
     ]
     .into_iter()

@@ -12,6 +12,7 @@ use guideway_client::{self as client, Access, Client, RequestError};
 use guideway_resources::Kind;
 use guideway_system::input;
 use guideway_wire::change_set::{AppliedObject, ChangeSetSpec, ChangeSetStatus};
+use guideway_wire::object_head::ObjectHead;
 use serde_json::{Value, json};
 
 use super::configuration::Scope;
@@ -210,28 +211,25 @@ async fn send(client: &Client, manifests: &[Manifest], options: Options<'_>) -> 
         options.force,
         if options.dry_run { "&dryRun=All" } else { "" },
     );
-    let response = client.submit(&path, "apply", spec).await;
-    let (status, warnings) = response.map_err(|error| refused(error, manifests))?;
+    let locations = Vec::from_iter(manifests.iter().map(|manifest| manifest.location.clone()));
+    let response = client::change_set::submit(client, &path, "apply", &spec, &locations).await;
+    let client::change_set::Applied { status, warnings } = response.map_err(refused)?;
     Ok(Sent {
         status,
-        warnings: warnings.iter().map(|warning| located(warning, manifests)).collect(),
+        warnings,
         pruned,
     })
 }
 
 /// Formats a result like kubectl: `gateway.gateway.networking.k8s.io/edge created`.
 fn line(done: &AppliedObject, dry_run: bool) -> String {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let object = &done.object.0;
-    let kind = text(&object["kind"]).to_lowercase();
-    let version = text(&object["apiVersion"]);
-    let group = version
-        .split_once('/')
-        .map_or(String::new(), |(group, _)| format!(".{group}"));
-    let (name, result) = (
-        text(&object["metadata"]["name"]),
-        guideway_wire::name_of(done.result).to_lowercase(),
-    );
+    let head = ObjectHead::of(&done.object.0);
+    let (kind, name) = (head.kind.to_lowercase(), &head.metadata.name);
+    let group = match head.group() {
+        "" => String::new(),
+        group => format!(".{group}"),
+    };
+    let result = guideway_wire::name_of(done.result).to_lowercase();
     let tried = if dry_run { " (server dry run)" } else { "" };
     format!("{kind}{group}/{name} {result}{tried}\n")
 }
@@ -351,34 +349,14 @@ fn parse(path: &Path, text: &str, manifests: &mut Vec<Manifest>) -> Result<(), A
     Ok(())
 }
 
-/// Converts a rejection, replacing ChangeSet paths with file names.
-fn refused(error: RequestError, manifests: &[Manifest]) -> ApplyError {
+fn refused(error: RequestError) -> ApplyError {
     match error {
         _ if error.is_field_conflict() => ApplyError::Refused {
-            message: located(&error.message(), manifests) + "\nUse --force-conflicts to overwrite these fields.",
+            message: error.message() + "\nUse --force-conflicts to overwrite these fields.",
         },
-        RequestError::Refused { message, status, .. } if status.is_client_error() => ApplyError::Refused {
-            message: located(&message, manifests),
-        },
+        RequestError::Refused { message, status, .. } if status.is_client_error() => ApplyError::Refused { message },
         error => ApplyError::Request(error),
     }
-}
-
-/// Replaces each `spec.objects[N]` with that manifest's location.
-fn located(text: &str, manifests: &[Manifest]) -> String {
-    let mut parts = text.split("spec.objects[");
-    let mut located = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        let found = part.split_once(']').and_then(|(number, rest)| {
-            let manifest = manifests.get(number.parse::<usize>().ok()?)?;
-            Some((&manifest.location, rest))
-        });
-        match found {
-            Some((location, rest)) => located.extend([location.as_str(), rest]),
-            None => located.extend(["spec.objects[", part]),
-        }
-    }
-    located
 }
 
 #[cfg(test)]
@@ -395,24 +373,6 @@ mod tests {
         assert_eq!(locations, ["f.yaml, A a", "f.yaml, B b", "f.yaml, C c", "f.yaml, D d"]);
         for wrong in ["- 1\n", "a: [\n", "--- 7\n"] {
             parse(Path::new("f.yaml"), wrong, &mut manifests).expect_err(wrong);
-        }
-    }
-
-    #[test]
-    fn messages_name_file() {
-        let manifest = |location: &str| Manifest {
-            location: location.to_owned(),
-            object: Value::Null,
-        };
-        let manifests = [manifest("a.yaml, Gateway g"), manifest("b.yaml, Backend b")];
-        let cases = [
-            ("spec.objects[1]: no", "b.yaml, Backend b: no"),
-            ("x: spec.objects[0].kind: y", "x: a.yaml, Gateway g.kind: y"),
-            ("spec.objects[7]: no", "spec.objects[7]: no"),
-            ("plain", "plain"),
-        ];
-        for (text, expected) in cases {
-            assert_eq!(located(text, &manifests), expected);
         }
     }
 

@@ -8,7 +8,7 @@ use guideway_client::list::matching;
 use guideway_client::{self as client, Client, RequestError};
 use guideway_plan::session::Network;
 use guideway_resources::meta::{Timestamp, UnixMillis};
-use guideway_resources::resource::{Ban, BanGateway, Cidr};
+use guideway_resources::resource::{Ban, BanGateway, BanSpec, Cidr};
 use guideway_system::clock;
 use hyper::StatusCode;
 use serde_json::{Value, json};
@@ -96,7 +96,8 @@ pub(super) async fn ban(client: &Client, args: &BanArgs) -> Result<String, BanEr
         created => created,
     }?;
     client::warn(&warnings);
-    Ok(format!("ban/{name}: {cidr} is banned {}\n", extent(&stored["spec"])))
+    let stored: Ban = serde_json::from_value(stored).map_err(RequestError::from)?;
+    Ok(format!("ban/{name}: {cidr} is banned {}\n", extent(&stored.spec)))
 }
 
 /// Writes the fields of `spec` whose flags were given or reset. If that leaves the Ban expired, writes them all.
@@ -118,20 +119,18 @@ async fn update(
         }
     }
     let (stored, warnings) = client.merge_patch(path, &json!({ "spec": changed })).await?;
-    let until = serde_json::from_value::<Timestamp>(stored["spec"]["until"].clone());
-    if until.is_ok_and(|until| until <= Timestamp::from(clock::now())) {
+    if serde_json::from_value::<Ban>(stored.clone())?.has_expired(clock::now()) {
         return client.merge_patch(path, &json!({ "spec": spec })).await;
     }
     Ok((stored, warnings))
 }
 
 /// How long and where a stored Ban applies, which the flags alone do not tell.
-fn extent(spec: &Value) -> String {
-    let mut text = spec["until"]
-        .as_str()
+fn extent(spec: &BanSpec) -> String {
+    let mut text = spec
+        .until
         .map_or_else(|| "permanently".to_owned(), |until| format!("until {until}"));
-    let gateways: Vec<BanGateway> = serde_json::from_value(spec["gateways"].clone()).unwrap_or_default();
-    for (index, BanGateway { namespace, name }) in gateways.iter().enumerate() {
+    for (index, BanGateway { namespace, name }) in spec.gateways.iter().enumerate() {
         text += &format!(", {}{namespace}/{name}", if index == 0 { "only on " } else { "" });
     }
     text

@@ -8,6 +8,7 @@ use guideway_resources::object::FieldValidation;
 use guideway_resources::{Kind, Object};
 use guideway_state::built_in_roles::{ADDED_ROLES, BUILT_IN_ROLES};
 use guideway_state::history::is_recorded;
+use guideway_wire::object_head::ObjectHead;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
@@ -124,10 +125,11 @@ pub(super) fn unreadable_warning(entries: &[Entry]) -> Option<String> {
 
 /// Whether the cluster has created this ClusterRole. Any writer can set its label, but neither its name nor its uid.
 fn is_built_in(kind: Kind, object: &Value) -> bool {
-    let [name, uid] = ["name", "uid"].map(|field| object["metadata"][field].as_str().unwrap_or_default());
+    let metadata = ObjectHead::of(object).metadata;
+    let name = metadata.name.as_str();
     kind == Kind::ClusterRole
         && (BUILT_IN_ROLES.contains(&name)
-            || (ADDED_ROLES.iter().any(|(added, _)| *added == name) && uid.ends_with(name)))
+            || (ADDED_ROLES.iter().any(|(added, _)| *added == name) && metadata.uid.ends_with(name)))
 }
 
 fn is_credential(kind: Kind) -> bool {

@@ -5,6 +5,7 @@ use guideway_client::discovery::{self, Resource};
 use guideway_client::list::read_all;
 use guideway_client::{self as client, Client, RequestError};
 use guideway_system::text::{columns, terminal};
+use guideway_wire::object_head::{HeadMetadata, ObjectHead};
 use guideway_wire::{effective_policy::EffectivePolicyBody, event::EventBody, name_of};
 use serde_json::Value;
 
@@ -58,8 +59,9 @@ async fn describe(client: &Client, resource: &Resource, mut object: Value) -> St
     let mut conditions = vec![["OF", "TYPE", "STATUS", "REASON", "MESSAGE"].map(str::to_owned)];
     let mut status = object["status"].take();
     take_conditions(&mut status, "-", &mut conditions);
-    let events = events(client, resource, &object["metadata"]).await;
-    let settings = settings(client, resource, &object["metadata"]).await;
+    let metadata = ObjectHead::of(&object).metadata;
+    let events = events(client, resource, &metadata).await;
+    let settings = settings(client, resource, &metadata).await;
     let mut object = without_server_fields(object);
     if resource.kind == "Secret" {
         let values = object["data"]
@@ -109,16 +111,18 @@ fn take_conditions(status: &mut Value, owner: &str, rows: &mut Vec<[String; 5]>)
     }
 }
 
-async fn settings(client: &Client, resource: &Resource, metadata: &Value) -> Result<Vec<[String; 4]>, RequestError> {
+async fn settings(
+    client: &Client,
+    resource: &Resource,
+    metadata: &HeadMetadata,
+) -> Result<Vec<[String; 4]>, RequestError> {
     let mut rows = vec![["SETTING", "SOURCE", "APPLIES TO", "VALUE"].map(str::to_owned)];
     if !KINDS_WITH_SETTINGS.contains(&resource.kind.as_str()) {
         return Ok(rows);
     }
-    let (namespace, kind) = (text(&metadata["namespace"]), resource.kind.to_lowercase());
-    let path = format!(
-        "{GROUP}/namespaces/{namespace}/effectivepolicies/{kind}.{}",
-        text(&metadata["name"])
-    );
+    let HeadMetadata { namespace, name, .. } = metadata;
+    let kind = resource.kind.to_lowercase();
+    let path = format!("{GROUP}/namespaces/{namespace}/effectivepolicies/{kind}.{name}");
     let Some(policy) = client.find(&path).await? else {
         return Ok(rows);
     };
@@ -129,15 +133,18 @@ async fn settings(client: &Client, resource: &Resource, metadata: &Value) -> Res
     Ok(rows)
 }
 
-async fn events(client: &Client, resource: &Resource, metadata: &Value) -> Result<Vec<[String; 4]>, RequestError> {
-    let path = match metadata["namespace"].as_str() {
-        Some(namespace) => format!("/api/v1/namespaces/{namespace}/events"),
-        None => "/api/v1/events".to_owned(),
+async fn events(
+    client: &Client,
+    resource: &Resource,
+    metadata: &HeadMetadata,
+) -> Result<Vec<[String; 4]>, RequestError> {
+    let path = match metadata.namespace.as_str() {
+        "" => "/api/v1/events".to_owned(),
+        namespace => format!("/api/v1/namespaces/{namespace}/events"),
     };
     let selector = format!(
         "involvedObject.kind={},involvedObject.name={}",
-        resource.kind,
-        text(&metadata["name"])
+        resource.kind, metadata.name
     );
     let events: Vec<EventBody> = read_all(client, &path, Some(&selector)).await?;
     let row = |event: EventBody| {

@@ -98,7 +98,7 @@ pub(super) enum Target {
 /// Why a target was not drained or undrained.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DrainError {
-    #[error("{}", with_flags(&.0.message()))]
+    #[error("{}", .0.message())]
     Request(#[from] RequestError),
     #[error(
         "{problem}; `guideway get servers -A` lists servers and their endpoints, and `guideway get nodes` lists nodes"
@@ -189,7 +189,7 @@ async fn poll_drain(client: &Client, target: &Target) -> Result<Progress<bool>, 
             None => return Ok(Progress::Done(false)),
         },
     };
-    Ok(match (awaited.as_deref().map(with_flags), end) {
+    Ok(match (awaited, end) {
         (None, _) => Progress::Done(true),
         (Some(awaited), Some(end)) => Progress::Pending(format!("{awaited}; estimated end {end}")),
         (Some(awaited), None) => Progress::Pending(awaited),
@@ -208,17 +208,6 @@ async fn poll_service(client: &Client, target: &Target) -> Result<Progress<&'sta
         response => serde_json::from_value(response?.0)?,
     };
     Ok((server.status.waiting_for).map_or(Progress::Done("is in service"), Progress::Pending))
-}
-
-/// A message of the API, with this command's flags in place of a Drain's fields.
-fn with_flags(message: &str) -> String {
-    let flags = [
-        ("set spec.force", "use --force"),
-        ("spec.deadline with atDeadline: Close", "--close-after DURATION"),
-        ("spec.closeIdleAfter would", "--close-idle DURATION would"),
-        ("spec.affinity: Move", "--reset keep-affinity"),
-    ];
-    (flags.iter()).fold(message.to_owned(), |text, (field, flag)| text.replace(field, flag))
 }
 
 impl DrainArgs {

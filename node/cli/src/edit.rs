@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use guideway_client::{self as client, Client, RequestError, discovery};
+use guideway_wire::object_head::ObjectHead;
 use serde_json::Value;
 
 use super::apply;
@@ -96,7 +97,7 @@ async fn save(client: &Client, path: &str, shown: &Value, file: &std::path::Path
     if let Some(metadata) = edited.get_mut("metadata").and_then(Value::as_object_mut) {
         metadata.insert(
             "resourceVersion".to_owned(),
-            stored["metadata"]["resourceVersion"].clone(),
+            ObjectHead::of(&stored).metadata.resource_version.into(),
         );
     }
     if without_server_fields(stored) != *shown {

@@ -8,6 +8,7 @@ use guideway_client::addresses::GROUP;
 use guideway_client::discovery::{self, Resource};
 use guideway_client::list::{DEFAULT_LIMIT, Listing, Selectors, list};
 use guideway_client::{self as client, Client, RequestError};
+use guideway_wire::object_head::ObjectHead;
 use serde_json::{Value, json};
 
 use super::exit::Failure;
@@ -205,7 +206,7 @@ fn render(args: &GetArgs, found: Vec<Found<'_>>, is_single: bool, headers: bool)
             let mut text = String::new();
             for (resource, listing) in filled {
                 for object in &listing.items {
-                    text += &resource.reference(object["metadata"]["name"].as_str().unwrap_or_default());
+                    text += &resource.reference(&ObjectHead::of(object).metadata.name);
                     text.push('\n');
                 }
             }

@@ -2,6 +2,7 @@
 
 use guideway_system::text::percent::encoded;
 use guideway_system::text::terminal;
+use guideway_wire::object_head::ObjectHead;
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
@@ -49,13 +50,13 @@ pub(super) fn reference(api_version: &str, kind: &str, metadata: &Value) -> Valu
 
 /// The API path of an object whose kind has a regular plural.
 pub(super) fn path(object: &Value) -> String {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let kind = text(&object["kind"]).to_lowercase().replace("policy", "policie");
-    let (version, name) = (text(&object["apiVersion"]), encoded(&text(&object["metadata"]["name"])));
-    let root = if version.contains('/') { "apis" } else { "api" };
-    match object["metadata"]["namespace"].as_str() {
-        Some(namespace) => format!("/{root}/{version}/namespaces/{namespace}/{kind}s/{name}"),
-        None => format!("/{root}/{version}/{kind}s/{name}"),
+    let head = ObjectHead::of(object);
+    let kind = head.kind.to_lowercase().replace("policy", "policie");
+    let (version, name) = (&head.api_version, encoded(&head.metadata.name));
+    let root = if head.group().is_empty() { "api" } else { "apis" };
+    match head.metadata.namespace.as_str() {
+        "" => format!("/{root}/{version}/{kind}s/{name}"),
+        namespace => format!("/{root}/{version}/namespaces/{namespace}/{kind}s/{name}"),
     }
 }
 

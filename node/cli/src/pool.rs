@@ -4,7 +4,7 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, Subcommand};
 use guideway_client::addresses::GROUP;
 use guideway_client::{self as client, Client, RequestError};
-use guideway_resources::resource::AddressRange;
+use guideway_resources::resource::{AddressRange, IpAddressPool};
 use guideway_system::text::percent::encoded;
 use serde_json::{Value, json};
 
@@ -122,8 +122,8 @@ async fn change(
     added: &[AddressRange],
     removed: &[AddressRange],
 ) -> Result<String, PoolError> {
-    let pool = client.get(&path(name)).await?;
-    let stored: Vec<AddressRange> = serde_json::from_value(pool["spec"]["addresses"].clone()).unwrap_or_default();
+    let pool: IpAddressPool = client.read(&path(name)).await?;
+    let stored = pool.spec.addresses;
     if let Some(range) = removed.iter().find(|range| !stored.contains(range)) {
         return Err(PoolError::NoEntry {
             name: name.to_owned(),
@@ -133,7 +133,7 @@ async fn change(
     }
     let kept = stored.iter().filter(|range| !removed.contains(range));
     let addresses = Vec::from_iter(kept.chain(added.iter().filter(|range| !stored.contains(range))));
-    let metadata = json!({"resourceVersion": pool["metadata"]["resourceVersion"]});
+    let metadata = json!({"resourceVersion": pool.metadata.resource_version.to_string()});
     patch(
         client,
         name,

@@ -167,7 +167,7 @@ async fn update(client: &Client, args: &RebalanceArgs, running: &Rebalance) -> R
 
 async fn cancel(client: &Client, args: &RebalanceArgs, running: &Rebalance) -> Result<String, RebalanceError> {
     let (deleted, _) = client.delete(&args.path(&running.metadata.name)).await?;
-    let closed = deleted["status"]["closed"].as_u64().unwrap_or(running.status.closed);
+    let closed = serde_json::from_value::<Rebalance>(deleted).map_or(running.status.closed, |last| last.status.closed);
     Ok(format!(
         "the rebalance of {args} is cancelled after closing {closed} connections\n"
     ))

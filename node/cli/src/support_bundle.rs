@@ -160,10 +160,7 @@ impl Bundle {
             let name = format!("{}.{}", resource.plural, resource.group);
             let file = format!("resources/{}.json", name.trim_end_matches('.'));
             let (mut list, mut problems) = listed.unwrap_or_else(|error| (Value::Null, vec![error.to_string()]));
-            if list["metadata"]["continue"]
-                .as_str()
-                .is_some_and(|token| !token.is_empty())
-            {
+            if guideway_client::list::PageMetadata::token_of(&list).is_some() {
                 problems.push("only the first page".to_owned());
             }
             if let Some(items) = list.get_mut("items").and_then(Value::as_array_mut) {

@@ -6,8 +6,10 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 use guideway_client::addresses::GROUP;
 use guideway_client::change_set::ChangeSet;
+use guideway_client::list::read_all;
 use guideway_client::{self as client, Client, RequestError};
 use guideway_resources::resource::{AddressRange, AddressSharing, IpAddressPool};
+use guideway_wire::object_head::ObjectHead;
 use serde_json::{Value, json};
 
 use super::expose::{Forwarding, dns_label};
@@ -130,9 +132,7 @@ pub(super) enum TenantError {
 /// Runs the subcommand, and returns its output.
 pub(super) async fn execute(client: &Client, task: &Task) -> Result<String, TenantError> {
     let Task::Create(args) = task;
-    let url = format!("{GROUP}/ipaddresspools");
-    let mut list = client.get(&url).await?;
-    let pools = serde_json::from_value(list["items"].take()).map_err(|_| RequestError::NotJson { url })?;
+    let pools = read_all(client, &format!("{GROUP}/ipaddresspools"), None).await?;
     let addresses = args.listener_addresses(pools)?;
     let policy = stored::policy(client, args, args.policy(&addresses)).await?;
     if policy["spec"]["endpointAddresses"] == json!([]) && args.endpoints.is_empty() {
@@ -169,9 +169,7 @@ pub(super) async fn execute(client: &Client, task: &Task) -> Result<String, Tena
     client::warn(&applied.warnings);
     let mut text = String::new();
     for (result, object) in applied.objects() {
-        let kind = object["kind"].as_str().unwrap_or_default().to_lowercase();
-        let name = object["metadata"]["name"].as_str().unwrap_or_default();
-        text += &format!("{kind}/{name} {result}\n");
+        text += &format!("{} {result}\n", ObjectHead::of(object).short_reference());
     }
     let group = args.own_group();
     Ok(format!(

@@ -99,10 +99,7 @@ pub(crate) async fn execute(access: Access, task: Task) -> Result<(), TokensErro
 
 async fn create(client: &Client, arguments: &CreateArgs) -> Result<String, TokensError> {
     let token = generate(&arguments.user, &arguments.groups, arguments.lifetime)?;
-    let expires = token.record["spec"]["expirationTimestamp"]
-        .as_str()
-        .unwrap_or_default()
-        .to_owned();
+    let expires = token.record.spec.expiration_timestamp;
     if let Some(role) = &arguments.role {
         let namespace = arguments.namespace.as_deref();
         let kind = binding::role_kind(client, role, namespace).await?;
@@ -115,7 +112,7 @@ async fn create(client: &Client, arguments: &CreateArgs) -> Result<String, Token
         };
         client::warn(&change.apply(client).await?.warnings);
     } else {
-        client.post(PATH, &token.record).await?;
+        client.post(PATH, &token.record.manifest()).await?;
     }
     // On standard error, so that a script reads only the token.
     writeln!(

@@ -11,9 +11,7 @@ use guideway_client::{Access, Client, RequestError};
 use guideway_plan::session::Network;
 use guideway_system::signals::Stop;
 use guideway_system::text::duration;
-use guideway_wire::Reviewed;
-use guideway_wire::packet_trace::TraceStatus;
-use serde_json::{Value, json};
+use guideway_wire::packet_trace::{TraceSpec, TraceStatus};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use self::printer::Printer;
@@ -80,7 +78,8 @@ pub(super) enum TraceError {
 /// A trace as the API knows it.
 struct Trace {
     client: Client,
-    request: Value,
+    name: String,
+    spec: TraceSpec,
 }
 
 /// Runs the command.
@@ -137,25 +136,23 @@ impl Trace {
         });
         Trace {
             client: Client::new(access, REQUEST_TIMEOUT),
-            request: json!({
-                "metadata": {"name": uuid::Uuid::new_v4().to_string()},
-                "spec": {
-                    "client": args.client,
-                    "to": args.to,
-                    "protocol": protocol,
-                    "namespace": args.namespace,
-                    "skipData": args.skip_data,
-                },
-            }),
+            name: uuid::Uuid::new_v4().to_string(),
+            spec: TraceSpec {
+                client: args.client.to_string(),
+                to: args.to.to_string(),
+                protocol: protocol.map(str::to_owned),
+                namespace: args.namespace.clone(),
+                skip_data: args.skip_data,
+                ..TraceSpec::default()
+            },
         }
     }
 
     /// The status and the warnings. If this is cancelled, the next call returns the same events.
     async fn poll(&mut self, stop: bool) -> Result<(TraceStatus, Vec<String>), RequestError> {
-        self.request["spec"]["stop"] = stop.into();
-        let (response, warnings) = self.client.post_warned(PATH, &self.request).await?;
-        let Reviewed::<TraceStatus> { status } = serde_json::from_value(response)?;
-        self.request["spec"]["continue"] = status.continue_token.as_str().into();
+        self.spec.stop = stop;
+        let (status, warnings): (TraceStatus, _) = self.client.submit(PATH, &self.name, &self.spec).await?;
+        self.spec.continue_token.clone_from(&status.continue_token);
         Ok((status, warnings))
     }
 }

@@ -49,7 +49,5 @@ pub fn failures(address: &FloatingAddress) -> impl Iterator<Item = &Condition> {
 
 /// The objects of a cluster-scoped kind of Guideway's own group.
 pub async fn objects<T: DeserializeOwned>(client: &Client, plural: &str) -> Result<Vec<T>, RequestError> {
-    let url = format!("{GROUP}/{plural}?resourceVersion=0");
-    let mut list = client.get(&url).await?;
-    serde_json::from_value(list["items"].take()).map_err(|_| RequestError::NotJson { url })
+    crate::list::local(client, &format!("{GROUP}/{plural}")).await
 }

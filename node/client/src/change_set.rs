@@ -1,7 +1,9 @@
 //! Applies or deletes several objects atomically, as one ChangeSet.
 
 use guideway_system::text::percent::encoded;
-use guideway_wire::change_set::{ChangeSetSpec, ChangeSetStatus};
+use guideway_wire::Reviewed;
+use guideway_wire::change_set::{ChangeSetSpec, ChangeSetStatus, OBJECT_NAMES};
+use guideway_wire::object_head::ObjectHead;
 use serde_json::{Value, json};
 
 use crate::addresses::GROUP;
@@ -30,6 +32,22 @@ impl Applied {
         let objects = self.status.objects.iter();
         objects.map(|one| (guideway_wire::name_of(one.result).to_lowercase(), &one.object.0))
     }
+}
+
+/// Posts a ChangeSet to `path`. Errors and warnings call its objects by `object_names`.
+pub async fn submit(
+    client: &Client,
+    path: &str,
+    name: &str,
+    spec: &ChangeSetSpec,
+    object_names: &[String],
+) -> Result<Applied, RequestError> {
+    let metadata = json!({"name": name, "annotations": {OBJECT_NAMES: json!(object_names).to_string()}});
+    let (response, warnings) = client
+        .post_warned(path, &json!({"metadata": metadata, "spec": spec}))
+        .await?;
+    let Reviewed { status } = serde_json::from_value(response)?;
+    Ok(Applied { status, warnings })
 }
 
 /// Deletes objects atomically, and returns the warnings.
@@ -70,22 +88,8 @@ impl ChangeSet<'_> {
             self.manager,
             self.force,
         );
-        let (status, warnings) = client.submit(&path, self.manager, spec).await.map_err(|mut error| {
-            if let RequestError::Refused { message, .. } = &mut error {
-                *message = self.with_kinds(message);
-            }
-            error
-        })?;
-        let warnings = warnings.iter().map(|warning| self.with_kinds(warning)).collect();
-        Ok(Applied { status, warnings })
-    }
-
-    /// Replaces each `spec.objects[N]` with the kind of that object, because the user never sees the ChangeSet.
-    fn with_kinds(&self, message: &str) -> String {
-        let objects = self.objects.iter().enumerate();
-        objects.fold(message.to_owned(), |message, (index, object)| {
-            let kind = object["kind"].as_str().unwrap_or_default();
-            message.replace(&format!("spec.objects[{index}]"), kind)
-        })
+        // The user never sees the ChangeSet, and each kind is in it once.
+        let kinds = Vec::from_iter(self.objects.iter().map(|object| ObjectHead::of(object).kind));
+        submit(client, &path, self.manager, &spec, &kinds).await
     }
 }

@@ -1,6 +1,7 @@
 //! Reads a collection page by page.
 
 use guideway_system::text::percent::encoded;
+use guideway_wire::table::ColumnDefinition;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -24,7 +25,7 @@ pub struct Selectors<'a> {
 #[derive(Debug, Default)]
 pub struct Listing {
     /// `columnDefinitions` of a Table.
-    pub columns: Vec<Value>,
+    pub columns: Vec<ColumnDefinition>,
     /// `items` of a list, or `rows` of a Table.
     pub items: Vec<Value>,
     pub warnings: Vec<String>,
@@ -38,7 +39,7 @@ impl Listing {
             _ => Vec::new(),
         };
         if self.columns.is_empty() {
-            self.columns = take("columnDefinitions");
+            self.columns = serde_json::from_value(take("columnDefinitions").into()).unwrap_or_default();
         }
         self.items.extend(take("items"));
         self.items.extend(take("rows"));
@@ -69,7 +70,7 @@ pub async fn list(
         let url = format!("{path}{joint}limit={wanted}{query}{next}");
         let (mut page, warnings) = client.get_warned(&url).await?;
         listing.add(&mut page, warnings);
-        let token = page["metadata"]["continue"].as_str().filter(|token| !token.is_empty());
+        let token = PageMetadata::token_of(&page);
         if listing.items.len() + usize::from(token.is_some()) > limit {
             listing.items.truncate(limit);
             let resource = path
@@ -85,7 +86,7 @@ pub async fn list(
         if token.is_none() {
             return Ok(listing);
         }
-        next = parameter("continue", token);
+        next = parameter("continue", token.as_deref());
     }
 }
 
@@ -118,6 +119,14 @@ pub struct PageMetadata {
     /// The token of the next page; empty on the last.
     #[serde(default, rename = "continue")]
     pub next: String,
+}
+
+impl PageMetadata {
+    /// The token that continues a list or a Table; `None` on its last page.
+    pub fn token_of(page: &Value) -> Option<String> {
+        let metadata = PageMetadata::deserialize(page.get("metadata")?).ok()?;
+        (!metadata.next.is_empty()).then_some(metadata.next)
+    }
 }
 
 /// The objects at `path` as the queried node knows them, which needs no quorum.

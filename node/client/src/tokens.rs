@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use guideway_identity::{ApiToken, TokenError};
 use guideway_resources::meta::{Timestamp, UnixMillis};
+use guideway_resources::resource::ApiTokenSpec;
 use serde_json::{Value, json};
 
 /// API path of the ApiToken collection.
@@ -13,8 +14,19 @@ pub const PATH: &str = "/apis/guideway.dev/v1alpha1/apitokens";
 pub struct NewToken {
     /// The secret bearer token.
     pub text: String,
-    /// The ApiToken.
-    pub record: Value,
+    pub record: TokenRecord,
+}
+
+/// The ApiToken that is stored for a token.
+pub struct TokenRecord {
+    pub id: String,
+    pub spec: ApiTokenSpec,
+}
+
+impl TokenRecord {
+    pub fn manifest(&self) -> Value {
+        json!({"apiVersion": "guideway.dev/v1alpha1", "kind": "ApiToken", "metadata": {"name": self.id}, "spec": self.spec})
+    }
 }
 
 /// Generates a token that expires after `life`.
@@ -25,17 +37,15 @@ pub fn generate(user: &str, groups: &[String], life: Duration) -> Result<NewToke
     let token = ApiToken::create()?;
     let end = now().saturating_add(life);
     let end = Timestamp::from(UnixMillis(u64::try_from(end.as_millis()).unwrap_or(u64::MAX)));
-    let record = json!({
-        "apiVersion": "guideway.dev/v1alpha1",
-        "kind": "ApiToken",
-        "metadata": { "name": token.id() },
-        "spec": {
-            "user": user,
-            "groups": groups,
-            "secretHash": token.digest().to_string(),
-            "expirationTimestamp": end.to_string(),
+    let record = TokenRecord {
+        id: token.id().to_string(),
+        spec: ApiTokenSpec {
+            user: user.to_owned(),
+            groups: groups.to_vec(),
+            secret_hash: token.digest().to_string(),
+            expiration_timestamp: end,
         },
-    });
+    };
     Ok(NewToken {
         text: token.text(),
         record,

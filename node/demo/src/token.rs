@@ -27,7 +27,9 @@ pub(super) async fn prepare(layout: &Layout, has_dashboard: bool) -> Result<Sign
     let last = &layout.nodes[layout.nodes.len() - 1];
     let client = Client::new(kubeconfig::access(layout)?.at(&last.api()), REQUEST_TIMEOUT);
     let token = guideway_client::tokens::generate(USER, &[GROUP.to_owned()], LIFE)?;
-    client.post(guideway_client::tokens::PATH, &token.record).await?;
+    client
+        .post(guideway_client::tokens::PATH, &token.record.manifest())
+        .await?;
     Ok(SignIn {
         url: has_dashboard.then(|| format!("{}/ui/", last.api())),
         token: token.text,

@@ -16,15 +16,16 @@ export interface WriteResult {
   rollout?: object | undefined;
 }
 
-function create<T>(resource: Resource, spec: object, options: Options = {}, namespace?: string): Promise<Answer<T>> {
-  const body = { apiVersion: apiVersion(resource), kind: resource.kind, metadata: { name: "dashboard" }, spec };
+function create<T>(resource: Resource, spec: object, options: Options = {}, namespace?: string, annotations?: Record<string, string>): Promise<Answer<T>> {
+  const body = { apiVersion: apiVersion(resource), kind: resource.kind, metadata: { name: "dashboard", annotations }, spec };
   return ask<T>(collection(resource, namespace), { timeout: WRITE_TIMEOUT_MS, ...options, method: "POST", body });
 }
 
 export const dryRun = (signal: AbortSignal): Options => ({ query: { dryRun: "All" }, signal });
 
-export async function submitChangeSet(spec: object, namespace = "default", options?: Options) {
-  const { body, warnings } = await create<ChangeSet>(resources.changeSet, spec, options, namespace);
+/** Errors and warnings call the objects by `objectNames`. */
+export async function submitChangeSet(spec: object, namespace = "default", options?: Options, objectNames: string[] = []) {
+  const { body, warnings } = await create<ChangeSet>(resources.changeSet, spec, options, namespace, { "guideway.dev/object-names": JSON.stringify(objectNames) });
   return { ...body.status, warnings };
 }
 

@@ -7061,9 +7061,9 @@ export interface components {
             metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
             /** @description The objects to apply and to delete. */
             spec?: {
-                /** @description Manifests of any stored kinds, at most 1000, each applied as by server-side apply. A manifest may depend on an earlier one, such as its namespace. */
+                /** @description Manifests of any stored kinds, at most 15000, each applied as by server-side apply. A manifest may depend on an earlier one, such as its namespace. */
                 objects?: Record<string, never>[];
-                /** @description Objects to delete afterwards, in this order, at most 5000. Each needs apiVersion, kind and metadata.name, and must exist. One that is also in `objects` is deleted first, and created anew. A service takes the policies, Drains and Bans with it that are only its own. */
+                /** @description Objects to delete afterwards, in this order, at most 15000. Each needs apiVersion, kind and metadata.name, and must exist. One that is also in `objects` is deleted first, and created anew. A service takes the policies, Drains and Bans with it that are only its own. */
                 deletions?: Record<string, never>[];
                 /** @description The cluster rolls the change back unless a Confirmation follows within this time, from 1s to 24h. */
                 confirmWithin?: string;

@@ -53,8 +53,8 @@ export interface Listener {
   answered(): void;
   unanswered(): void;
   unauthorized(): void;
-  /** Gets the warnings of each response about a resource. */
-  warned(warnings: string[]): void;
+  /** Gets the warning of a node without a leader, or nothing, with each response about a resource. */
+  stale(warning: string | undefined): void;
 }
 
 const DEFAULT_TIMEOUT = 8_000;
@@ -110,7 +110,7 @@ async function transmit(path: string, options: Options): Promise<Response> {
     throw signal?.aborted ? cause : unanswered(path, cause);
   }
   listener?.answered();
-  if (path.startsWith("/api")) listener?.warned(parseWarnings(response.headers.get("Warning")));
+  if (path.startsWith("/api")) listener?.stale(response.headers.get("guideway-staleness") ?? undefined);
   if (response.status === 401 && !path.startsWith("/sign-in")) listener?.unauthorized();
   return response;
 }

@@ -12,13 +12,13 @@ export function QuorumBanner({ mayListNodes }: { mayListNodes: boolean }) {
   const reachesMajority = staleness && 2 * (staleness.reachableVoters ?? 0) > (staleness.voters ?? 0);
   const details = staleness
     ? `${reachesMajority ? "The other voters answer this node, but no leader reaches it" : `This node reaches ${staleness.reachableVoters} of ${staleness.voters} voters`}. The data shown is from ${moment(staleness.since)}.`
-    : !mayListNodes && warning;
+    : !mayListNodes && warning && `The node reports “${warning}”.`;
   if (!details) return null;
   return (
     <div className="banner" role="alert">
       <Icon name="warn" />
       <span>
-        <strong>{reachesMajority ? "No leader." : "No quorum."}</strong> {details} Traffic continues with the last configuration.
+        <strong>{staleness && !reachesMajority ? "No quorum." : "No leader."}</strong> {details} Traffic continues with the last configuration.
       </span>
     </div>
   );

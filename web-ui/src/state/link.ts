@@ -73,9 +73,8 @@ export function answered(): void {
   if (link.get().state !== "up") link.set({ state: "up" });
 }
 
-export function warned(warnings: string[]): void {
-  const age = warnings.flatMap((warning) => /^no (?:quorum|leader): .*; its (data .*)$/.exec(warning)?.[1] ?? [])[0];
-  quorumWarning.set(age && `The ${age}.`);
+export function stale(warning: string | undefined): void {
+  quorumWarning.set(warning);
 }
 
 export function unanswered(): void {

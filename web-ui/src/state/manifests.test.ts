@@ -6,7 +6,7 @@ import { resources } from "../api/resources";
 interface Asked {
   method: string;
   path: string;
-  body: { metadata: { resourceVersion?: string }; spec: { objects: Thing[]; listeners: object[] } };
+  body: { metadata: { resourceVersion?: string; annotations?: Record<string, string> }; spec: { objects: Thing[]; listeners: object[] } };
 }
 
 const GATEWAYS = "/apis/gateway.networking.k8s.io/v1/namespaces/shop/gateways/edge";
@@ -72,9 +72,9 @@ metadata: {name: web, namespace: new}
     expect(asked.map((one) => [one.method, one.path, one.body.spec.objects.length])).toEqual([["try POST", SETS, 2]]);
   });
 
-  it("are named where the server says what is wrong", async () => {
-    refusals.set(SETS, { code: 422, message: "spec.objects[1].spec.endpoints: Required value" });
-    await expect(attempt(parse(text, "default").parts, "default", undefined, signal)).rejects.toThrow("Backend new/web, spec.endpoints: Required value");
+  it("have their names in the request, for the server's errors", async () => {
+    await attempt(parse(text, "default").parts, "default", undefined, signal);
+    expect(JSON.parse(asked[0]?.body.metadata.annotations?.["guideway.dev/object-names"] ?? "")).toEqual(["Namespace new", "Backend new/web"]);
   });
 });
 

@@ -188,27 +188,14 @@ interface Writing {
 }
 
 async function applySet(parts: Part[], deleted: Part[], namespace: string, confirmWithin: string | undefined, options: Writing): Promise<Written> {
-  try {
-    const deletions = deleted.map(({ manifest: { apiVersion, kind }, name, namespace }) => ({ apiVersion, kind, metadata: { name, namespace } }));
-    const result = await submitChangeSet({ objects: parts.map((part) => part.manifest), ...(deletions.length > 0 && { deletions }), confirmWithin }, namespace, options);
-    // An ExposedService comes back as the objects that it stands for.
-    const written = (result.objects ?? []).flatMap(({ object, result }) => parse(JSON.stringify(object), namespace).parts.map((part) => ({ part, isDeleted: result === "Deleted" })));
-    const objects = new Map(written.filter(({ isDeleted }) => !isDeleted).map(({ part }) => [part.key, part.manifest]));
-    return { ...result, objects, written: written.map(({ part }) => part), warnings: result.warnings.map((text) => located(text, parts)) };
-  } catch (error) {
-    if (!(error instanceof ApiError) || !error.status) throw error;
-    const { message = "", details } = error.status;
-    const causes = (details?.causes ?? []).map((cause) => ({ ...cause, field: located(cause.field ?? "", parts) }));
-    throw new ApiError(error.code, { ...error.status, message: located(message, parts), details: { causes } }, "");
-  }
+  const deletions = deleted.map(({ manifest: { apiVersion, kind }, name, namespace }) => ({ apiVersion, kind, metadata: { name, namespace } }));
+  const spec = { objects: parts.map((part) => part.manifest), ...(deletions.length > 0 && { deletions }), confirmWithin };
+  const result = await submitChangeSet(spec, namespace, options, parts.map((part) => part.key));
+  // An ExposedService comes back as the objects that it stands for.
+  const written = (result.objects ?? []).flatMap(({ object, result }) => parse(JSON.stringify(object), namespace).parts.map((part) => ({ part, isDeleted: result === "Deleted" })));
+  const objects = new Map(written.filter(({ isDeleted }) => !isDeleted).map(({ part }) => [part.key, part.manifest]));
+  return { ...result, objects, written: written.map(({ part }) => part) };
 }
-
-/** A text in which objects have their names, instead of `spec.objects[2]`. */
-const located = (text: string, parts: Part[]): string =>
-  text.replace(/spec\.objects\[(\d+)\](\.?)/g, (whole, number, below) => {
-    const part = parts[Number(number)];
-    return part ? `${part.key}${below ? ", " : ""}` : whole;
-  });
 
 export interface Tried {
   part: Part;

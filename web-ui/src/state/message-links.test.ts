@@ -11,11 +11,10 @@ it("keeps other commands as code, and a lone backtick as text", () => {
 
 it.each([
   ["undo it with `guideway rollback --only 7`, or accept it with `guideway confirm 7`", "undo it with Roll back on the Overview, or accept it with Keep on the Overview", ["#/", "#/"]],
-  ["first run `guideway confirm 7` or `guideway rollback --only 7`", "first confirm it or roll it back in the banner at the top", []],
-  ["lift it with `guideway unban ::/0`", "lift it on the Bans page", ["#/bans?search=%3A%3A%2F0"]],
+  ["first use `guideway confirm 7` or `guideway rollback --only 7`", "first use Keep on the Overview or Roll back on the Overview", ["#/", "#/"]],
+  ["lift it using `guideway unban ::/0`", "lift it using the Bans page", ["#/bans?search=%3A%3A%2F0"]],
   ["`guideway stats` and `guideway get closedsessions` show the errors", "the Statistics page and the closed sessions show the errors", ["#/statistics?search=shop%2Fweb", "#/closed?route=shop%2Fweb&show=errors"]],
-  ["to change the writer now, run `guideway switchover backend/db`", "to change the writer now, use Switch over on its service’s page", ["#/services?search=db"]],
-  ["set spec.singleWriter (`guideway expose --single-writer`)", "set spec.singleWriter", []],
+  ["to change the writer now, use `guideway switchover backend/db`", "to change the writer now, use Switch over on its service’s page", ["#/services?search=db"]],
   ["`kubectl get sessions` with a field selector", "the Sessions page with a field selector", ["#/sessions?filter=route%3Dshop%2Fweb"]],
   ["see `kubectl get floatingaddresses`", "see the Cluster page", ["#/cluster"]],
   ["`guideway history` shows whether", "the History page shows whether", ["#/history"]],

@@ -3,14 +3,6 @@ import { formatPlace } from "./route";
 
 export type Piece = { text: string } | { code: string } | { text: string; href: string };
 
-/** Phrases that would not read well with a link in place of their command. */
-const REWORDED: [RegExp, string][] = [
-  [/first run `guideway confirm \d+` or `guideway rollback --only \d+`/g, "first confirm it or roll it back in the banner at the top"],
-  [/ \(`guideway expose --single-writer`\)/g, ""],
-  [/run (?=`guideway switchover backend\/)/g, "use "],
-  [/with (?=`guideway unban )/g, "on "],
-];
-
 function pageOf(command: string, route: string | undefined): Piece | undefined {
   const link = (text: string, page: string, query: Record<string, string | undefined> = {}) => ({ text, href: formatPlace([page], query) });
   const words = /^(?:guideway|kubectl) (.+)$/.exec(command)?.[1] ?? "";
@@ -32,8 +24,7 @@ function pageOf(command: string, route: string | undefined): Piece | undefined {
 
 /** Commands without a page, such as those to run on a node's or an endpoint's host, stay code. */
 export function pieces(message: string, route?: string): Piece[] {
-  const reworded = REWORDED.reduce((text, [pattern, replacement]) => text.replace(pattern, replacement), message);
-  return reworded.split(/`([^`]+)`/).map((text, index) => (index % 2 === 0 ? { text } : (pageOf(text, route) ?? { code: text })));
+  return message.split(/`([^`]+)`/).map((text, index) => (index % 2 === 0 ? { text } : (pageOf(text, route) ?? { code: text })));
 }
 
 /** A message for a tooltip or a toast, which cannot have links. */

@@ -20,7 +20,7 @@ use crate::resources::types::change_set::ChangeSetSpec;
 use crate::resources::types::field_names;
 use crate::rest::decode;
 
-/// For each path in the expanded `spec`, the path in the request, and whether that is a service.
+/// For each path in the expanded `spec`, its path or name in the request, and whether that is a service.
 #[derive(Default)]
 pub(super) struct Expansion(BTreeMap<String, (String, bool)>);
 
@@ -56,7 +56,13 @@ impl Expansion {
 }
 
 /// Expands `spec` in place. A service among the objects is complete, so the stored objects that it no longer has are deleted.
-pub(super) async fn expand(server: &Server, set: &Target, spec: &mut ChangeSetSpec) -> Result<Expansion, Status> {
+/// `names` are what the caller calls the first objects.
+pub(super) async fn expand(
+    server: &Server,
+    set: &Target,
+    spec: &mut ChangeSetSpec,
+    names: Vec<String>,
+) -> Result<Expansion, Status> {
     let lists = [&spec.objects, &spec.deletions];
     let is_malformed = lists.iter().any(|list| !list.is_array() && !list.is_null());
     if is_malformed
@@ -66,14 +72,17 @@ pub(super) async fn expand(server: &Server, set: &Target, spec: &mut ChangeSetSp
             .flatten()
             .any(is_service)
     {
-        return Ok(Expansion::default());
+        let paths = (0..).map(|number| format!("spec.objects[{number}]"));
+        return Ok(Expansion(
+            paths.zip(names.into_iter().map(|name| (name, false))).collect(),
+        ));
     }
     let (state, set) = (server.state(Freshness::Linearizable).await?, set.clone());
     let [objects, deletions] = [spec.objects.take(), spec.deletions.take()].map(|list| match list {
         Value::Array(manifests) => manifests,
         _ => Vec::new(),
     });
-    let expanded = blocking(move || expand_lists(&state, &set, objects, deletions));
+    let expanded = blocking(move || expand_lists(&state, &set, objects, deletions, names));
     let (expansion, objects, deletions) = expanded.await??;
     (spec.objects, spec.deletions) = (objects.into(), deletions.into());
     Ok(expansion)
@@ -84,11 +93,13 @@ fn expand_lists(
     set: &Target,
     objects: Vec<Value>,
     deletions: Vec<Value>,
+    names: Vec<String>,
 ) -> Result<(Expansion, Vec<Value>, Vec<Value>), Status> {
     let (mut expansion, mut applied, mut deleted) = (Expansion::default(), Vec::new(), Vec::new());
     let fields = field_names::<Spec>();
+    let mut names = names.into_iter();
     for (number, manifest) in objects.into_iter().enumerate() {
-        let path = format!("spec.objects[{number}]");
+        let path = names.next().unwrap_or_else(|| format!("spec.objects[{number}]"));
         if !is_service(&manifest) {
             expansion.push("objects", &mut applied, manifest, (&path, false));
             continue;

@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use axum::http::{HeaderMap, Response, StatusCode};
-use guideway_expose::{APPLY_MANAGER, DASHBOARD_MANAGER, Error, MANAGER, Plan, Spec};
+use guideway_expose::{APPLY_MANAGER, DASHBOARD_MANAGER, Error, MANAGER, Naming, Plan, Spec};
 use guideway_resources::object::FieldValidation;
 use guideway_resources::validation::{Cause, CauseReason};
 use guideway_resources::{Kind, Object, ObjectKey};
@@ -33,6 +33,7 @@ struct Writer<'a> {
     name: &'a str,
     parameters: WriteParameters,
     confirm_within: Option<&'a str>,
+    naming: Naming,
 }
 
 /// Handles `POST`, which needs a new name, and `PATCH`, which creates or changes.
@@ -133,7 +134,7 @@ pub(in crate::resources) fn check_address_pool(state: &State, gateway: &ObjectKe
             field: "spec.addresses".to_owned(),
             reason: CauseReason::FieldValueRequired,
             message: format!(
-                "is required, because the IPAddressPools {} have the same priority; name one of them, or give one a spec.priority",
+                "is required, because the IPAddressPools {} have the same priority; name one of them, or give one a priority",
                 enumerate(&pools, ", ")
             ),
         }),
@@ -179,6 +180,10 @@ impl<'a> Writer<'a> {
             target,
             name,
             confirm_within: parameters.get("confirmWithin"),
+            naming: match parameters.flag("nameFlags")? {
+                true => Naming::Flags,
+                false => Naming::Fields,
+            },
             parameters: WriteParameters {
                 // Every client has this manager, so that each can update what another has created.
                 field_manager: Some(MANAGER.to_owned()),
@@ -193,7 +198,8 @@ impl<'a> Writer<'a> {
         let (namespace, name) = (self.target.namespace.clone().unwrap_or_default(), self.name.to_owned());
         stored.extend(foreign_objects(state, &namespace, &name));
         let spec = received.body["spec"].clone();
-        let plan = blocking(move || guideway_expose::plan(&namespace, &name, &spec, &stored)).await?;
+        let naming = self.naming;
+        let plan = blocking(move || guideway_expose::plan(&namespace, &name, &spec, &stored, naming)).await?;
         plan.map_err(|error| match error {
             Error::Invalid { field, rule } => received.invalid(vec![Cause {
                 field,

@@ -135,7 +135,7 @@ fn of_changes(state: &State, now: UnixMillis) -> Vec<Located> {
             let name = &ban.metadata.name;
             let message = Explanation::new(
                 format!("Ban {name} refuses every client of its address family"),
-                format!("lift it with `guideway unban {cidr}`"),
+                format!("lift it using `guideway unban {cidr}`"),
             );
             let problem = Problem::degraded("AllClientsBanned", message);
             add(Key::Cluster, None, problem, ban.metadata.creation_timestamp);

@@ -20,7 +20,7 @@ use guideway_resources::resource::{
 use guideway_resources::srv::SrvGroup;
 use guideway_resources::validation::{Cause, CauseReason};
 use guideway_status::condition::enumerate;
-use guideway_status::drain::{missing_target, phase};
+use guideway_status::drain::{Remedies, missing_target, phase};
 use guideway_status::endpoints::undrained;
 use guideway_status::index::DrainEffect;
 use guideway_status::view::StateView;
@@ -219,8 +219,9 @@ impl State {
         let causes = match drain.spec.target.drained() {
             Some(target) if checks_target && let Some(missing) = missing_target(self, target) => {
                 vec![cause(format!(
-                    "{missing}{}; correct the target, or set spec.force",
-                    self.other_ports(target)
+                    "{missing}{}; correct the target, or {}",
+                    self.other_ports(target),
+                    Remedies::at(self).force
                 ))]
             }
             Some(Drained::Node(name)) => self.last_node(name).into_iter().collect(),
@@ -335,7 +336,8 @@ impl State {
             .any(|(_, record)| record.facts.name != name && takes(record));
         (is_live && !others).then(|| {
             cause(format!(
-                "node {name:?} is the last live one that takes sessions: start another node first, or set spec.force"
+                "node {name:?} is the last live one that takes sessions: start another node first, or {}",
+                Remedies::at(self).force
             ))
         })
     }
@@ -374,7 +376,8 @@ impl State {
                 };
                 causes.push(cause(format!(
                     "{key} would be left without a {what} endpoint in {origin}{down}, and its new sessions would fail: add \
-                     one first, or set spec.force"
+                     one first, or {}",
+                    Remedies::at(self).force
                 )));
                 if causes.len() == MAX_CAUSES {
                     return causes;

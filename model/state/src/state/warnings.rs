@@ -497,7 +497,7 @@ fn swap_warning(before: Option<&Object>, after: &Object) -> Option<String> {
     let name = &after.metadata.name;
     if before.spec.single_writer.is_some() && after.spec.single_writer.is_some() {
         return Some(format!(
-            "spec.endpoints[{promoted}]: the order of the endpoints applies only to the next writer; to change the writer now, run \
+            "spec.endpoints[{promoted}]: the order of the endpoints applies only to the next writer; to change the writer now, use \
              `guideway switchover backend/{name}`"
         ));
     }

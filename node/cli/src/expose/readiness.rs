@@ -10,6 +10,7 @@ use guideway_resources::meta::ConditionStatus;
 use guideway_resources::resource::{Backend, Gateway, WriterStatus};
 use guideway_wire::Computed;
 use guideway_wire::endpoint_health::{Health, HealthBody, HealthSpec};
+use guideway_wire::object_head::ObjectHead;
 use guideway_wire::pool::PoolBody;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -45,8 +46,7 @@ struct Probes {
 
 /// `gateway/db`
 pub(super) fn reference(object: &Value) -> String {
-    let kind = object["kind"].as_str().unwrap_or_default().to_lowercase();
-    format!("{kind}/{}", object["metadata"]["name"].as_str().unwrap_or_default())
+    ObjectHead::of(object).short_reference()
 }
 
 /// Waits until the service serves.

@@ -3,23 +3,12 @@
 use guideway_client::addresses::GROUP;
 use guideway_client::change_set::Applied;
 use guideway_client::{Client, RequestError};
-use guideway_expose::{Error, Plan, Spec};
+use guideway_expose::{Error, Naming, Plan, Spec};
 use guideway_wire::exposed_service::ServiceBody;
+use guideway_wire::object_head::ObjectHead;
 use serde_json::{Value, json};
 
 use super::{ExposeArgs, ExposeError};
-
-/// The fields whose flags have other names.
-const FLAGS: [(&str, &str); 8] = [
-    ("redirectToHTTPS", "redirect-to-https"),
-    ("ports", "port"),
-    ("endpoints", "to"),
-    ("addEndpoints", "add"),
-    ("removeEndpoints", "remove"),
-    ("weights", "weight"),
-    ("hostnames", "sni"),
-    ("addresses", "address"),
-];
 
 /// The result of a write or a dry run.
 pub(super) struct Written {
@@ -34,7 +23,8 @@ impl Written {
     /// The first object of a kind that the service has.
     pub(super) fn object(&self, kind: &str) -> Option<&Value> {
         let kept = self.applied.objects().filter(|(result, _)| result != "deleted");
-        kept.map(|(_, object)| object).find(|object| object["kind"] == kind)
+        kept.map(|(_, object)| object)
+            .find(|object| ObjectHead::of(object).kind == kind)
     }
 
     pub(super) fn route_kind(&self) -> &'static str {
@@ -97,7 +87,7 @@ pub(super) async fn exists(client: &Client, args: &ExposeArgs) -> bool {
 pub(super) async fn send(client: &Client, args: &ExposeArgs, dry_run: bool) -> Result<Written, ExposeError> {
     let query = if dry_run { "&dryRun=All" } else { "" };
     let path = format!(
-        "{GROUP}/namespaces/{}/exposedservices/{}?force={}{query}",
+        "{GROUP}/namespaces/{}/exposedservices/{}?nameFlags=true&force={}{query}",
         args.namespace, args.name, args.force_conflicts
     );
     let response = client.merge_patch(&path, &json!({ "spec": spec(args) })).await;
@@ -116,8 +106,8 @@ pub(super) async fn send(client: &Client, args: &ExposeArgs, dry_run: bool) -> R
 
 /// The objects of a new service.
 pub(super) fn plan(args: &ExposeArgs) -> Result<Plan, ExposeError> {
-    guideway_expose::plan(&args.namespace, &args.name, &spec(args), &[]).map_err(|error| match error {
-        Error::Invalid { .. } => ExposeError::Usage(with_flags(&error.to_string())),
+    guideway_expose::plan(&args.namespace, &args.name, &spec(args), &[], Naming::Flags).map_err(|error| match error {
+        Error::Invalid { field, rule } => usage(&field, &rule),
         other => ExposeError::Rejected {
             problem: other.to_string(),
         },
@@ -128,7 +118,7 @@ fn refusal(error: RequestError) -> ExposeError {
     let message = error.message();
     match (&error, error.causes().first()) {
         (RequestError::Refused { details, .. }, Some(cause)) if details.kind == "ExposedService" => {
-            ExposeError::Usage(with_flags(&format!("{}: {}", cause.field, cause.message)))
+            usage(&cause.field, &cause.message)
         }
         _ if error.is_field_conflict() => ExposeError::Conflict { message },
         _ if error.is_conflict() => ExposeError::Rejected { problem: message },
@@ -136,27 +126,10 @@ fn refusal(error: RequestError) -> ExposeError {
     }
 }
 
-/// Replaces each `spec.someField` with its flag.
-fn with_flags(message: &str) -> String {
-    let mut parts = message.split("spec.");
-    let mut text = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        let (field, rest) = part.split_at(part.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(part.len()));
-        let flag = FLAGS
-            .iter()
-            .find(|(name, _)| *name == field)
-            .map_or(field, |(_, flag)| flag);
-        text += "--";
-        for letter in flag.chars() {
-            text.extend(
-                letter
-                    .is_ascii_uppercase()
-                    .then_some('-')
-                    .into_iter()
-                    .chain([letter.to_ascii_lowercase()]),
-            );
-        }
-        text += rest.strip_prefix(':').unwrap_or(rest);
-    }
-    text
+/// The error for an invalid field, under the name of its flag.
+fn usage(path: &str, rule: &str) -> ExposeError {
+    ExposeError::Usage(match path.strip_prefix("spec.") {
+        Some(field) => format!("{} {rule}", Naming::Flags.of(field)),
+        None => format!("{path}: {rule}"),
+    })
 }

@@ -3,6 +3,7 @@
 use guideway_client::discovery::Resource;
 use guideway_client::list::Listing;
 use guideway_system::text::columns;
+use guideway_wire::table::{ColumnDefinition, NAME_FORMAT, Row};
 use serde_json::Value;
 
 /// Which parts of a Table are printed.
@@ -18,8 +19,8 @@ pub(super) struct Layout {
 
 impl Layout {
     pub(super) fn render(&self, resource: &Resource, table: &Listing) -> String {
-        let is_shown = |column: &Value| self.wide || column["priority"].as_u64().unwrap_or(0) == 0;
-        let shown: Vec<(usize, &Value)> = table
+        let is_shown = |column: &ColumnDefinition| self.wide || column.priority == 0;
+        let shown: Vec<(usize, &ColumnDefinition)> = table
             .columns
             .iter()
             .enumerate()
@@ -28,7 +29,7 @@ impl Layout {
         let has_namespace = self.namespaces && resource.namespaced;
         let mut rows: Vec<Vec<String>> = Vec::new();
         if self.headers {
-            let names = shown.iter().map(|(_, column)| cell(&column["name"]).to_uppercase());
+            let names = shown.iter().map(|(_, column)| column.name.to_uppercase());
             rows.push(
                 has_namespace
                     .then(|| "NAMESPACE".to_owned())
@@ -38,10 +39,11 @@ impl Layout {
             );
         }
         for row in &table.items {
-            let namespace = has_namespace.then(|| cell(&row["object"]["metadata"]["namespace"]));
+            let row = Row::of(row);
+            let namespace = has_namespace.then(|| row.object.metadata.namespace.clone());
             let cells = shown.iter().map(|(index, column)| {
-                let text = cell(&row["cells"][*index]);
-                if self.types && column["format"] == "name" {
+                let text = row.cells.get(*index).map(cell).unwrap_or_default();
+                if self.types && column.format == NAME_FORMAT {
                     resource.reference(&text)
                 } else {
                     text

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use guideway_client::Client;
 use guideway_system::text::stdout;
+use guideway_wire::object_head::ObjectHead;
 use hyper::StatusCode;
 use serde_json::Value;
 
@@ -65,15 +66,14 @@ async fn next<'a>(client: &Client, args: &GetArgs, selected: &[Selected<'a>]) ->
 fn keep_changes(found: &mut [Found<'_>], shown: &mut Shown) {
     let mut gone = std::mem::take(shown);
     for (resource, listing) in found {
-        let age = listing.columns.iter().position(|column| column["name"] == "Age");
+        let age = listing.columns.iter().position(|column| column.name == "Age");
         listing.items.retain(|item| {
-            let metadata = &item.get("object").unwrap_or(item)["metadata"];
-            let [namespace, name] = ["namespace", "name"].map(|field| metadata[field].as_str().unwrap_or_default());
+            let metadata = ObjectHead::of(item.get("object").unwrap_or(item)).metadata;
             let mut form = item.get("cells").unwrap_or(item).clone();
             if let Some(cell) = age.and_then(|age| form.get_mut(age)) {
                 *cell = Value::Null;
             }
-            let key = (namespace.to_owned(), resource.reference(name));
+            let key = (metadata.namespace, resource.reference(&metadata.name));
             let has_changed = gone.remove(&key).as_ref() != Some(&form);
             shown.insert(key, form);
             has_changed

@@ -10,6 +10,7 @@ use guideway_resources::Kind;
 use guideway_state::history::comparable_manifests;
 use guideway_system::text::percent;
 use guideway_wire::change_set::{AppliedObject, ApplyResult};
+use guideway_wire::object_head::ObjectHead;
 use guideway_wire::revision::{ChangedObject, RevisionBody};
 use hyper::StatusCode;
 use serde_json::Value;
@@ -114,16 +115,8 @@ pub(super) fn of_changes(changes: &[ChangedObject]) -> String {
 }
 
 fn name_of(object: &Value) -> String {
-    let metadata = &object["metadata"];
-    object_name(
-        text(&object["kind"]),
-        text(&metadata["namespace"]),
-        text(&metadata["name"]),
-    )
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
+    let ObjectHead { kind, metadata, .. } = ObjectHead::of(object);
+    object_name(&kind, &metadata.namespace, &metadata.name)
 }
 
 fn unified(name: &str, before: Option<&Value>, after: Option<&Value>) -> String {
@@ -141,15 +134,13 @@ fn unified(name: &str, before: Option<&Value>, after: Option<&Value>) -> String 
 }
 
 fn path_of(object: &Value) -> Option<String> {
-    let version = text(&object["apiVersion"]);
-    let (root, group) = version
-        .split_once('/')
-        .map_or(("api", ""), |(group, _)| ("apis", group));
-    let info = Kind::by_name(group, text(&object["kind"]))?.info();
-    let scope = match text(&object["metadata"]["namespace"]) {
+    let head = ObjectHead::of(object);
+    let root = if head.group().is_empty() { "api" } else { "apis" };
+    let info = Kind::by_name(head.group(), &head.kind)?.info();
+    let scope = match head.metadata.namespace.as_str() {
         "" => String::new(),
         namespace => format!("/namespaces/{namespace}"),
     };
-    let name = percent::encoded(text(&object["metadata"]["name"]));
-    Some(format!("/{root}/{version}{scope}/{}/{name}", info.plural))
+    let name = percent::encoded(&head.metadata.name);
+    Some(format!("/{root}/{}{scope}/{}/{name}", head.api_version, info.plural))
 }

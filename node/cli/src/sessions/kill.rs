@@ -1,12 +1,15 @@
 //! `guideway sessions kill`
 
 use clap::Args;
+use guideway_client::list::Page;
 use guideway_client::{Client, RequestError};
 use guideway_system::text::percent::encoded;
+use guideway_wire::Success;
+use guideway_wire::object_head::ObjectHead;
 use serde_json::Value;
 
 use super::filter::{Filter, path};
-use super::live::{Session, collection, text};
+use super::live::{Session, collection};
 use super::{SessionsError, warn, write};
 
 const NAMESPACES: &str = "/api/v1/namespaces";
@@ -44,7 +47,8 @@ async fn close_named(client: &Client, arguments: &Arguments) -> Result<(), Sessi
         let query = path(&collection(None), [("fieldSelector", wanted.as_str())].into_iter());
         let (found, warnings) = client.get_warned(&query).await?;
         warn(&warnings);
-        let Some(session) = found["items"].get(0).map(Session::of).transpose()? else {
+        let found: Page<Value> = serde_json::from_value(found).map_err(RequestError::from)?;
+        let Some(session) = found.items.first().map(Session::of).transpose()? else {
             gone.push(name.clone());
             continue;
         };
@@ -79,7 +83,7 @@ async fn close_selected(client: &Client, arguments: &Arguments) -> Result<(), Se
     for namespace in namespaces {
         let query = arguments.filter.query(&collection(Some(&namespace)), dry_run);
         let (response, warnings) = client.delete(&query).await?;
-        let message = text(&response["message"]);
+        let Success { message } = serde_json::from_value(response).map_err(RequestError::from)?;
         // A dry run repeats its message as a warning for kubectl, which shows only warnings.
         let others: Vec<String> = warnings.into_iter().filter(|warning| *warning != message).collect();
         warn(&others);
@@ -89,9 +93,12 @@ async fn close_selected(client: &Client, arguments: &Arguments) -> Result<(), Se
 }
 
 async fn namespaces(client: &Client) -> Result<Vec<String>, SessionsError> {
-    let list = client.get(NAMESPACES).await?;
-    let items = list["items"].as_array().into_iter().flatten();
-    Ok(items.map(|item: &Value| text(&item["metadata"]["name"])).collect())
+    let list: Page<ObjectHead> = client.read(NAMESPACES).await?;
+    Ok(list
+        .items
+        .into_iter()
+        .map(|namespace| namespace.metadata.name)
+        .collect())
 }
 
 fn is_not_found(error: &RequestError) -> bool {

@@ -225,10 +225,6 @@ pub(super) fn table(sessions: &[Session], wide: bool) -> String {
     columns::aligned(&rows, "")
 }
 
-pub(super) fn text(value: &Value) -> String {
-    value.as_str().unwrap_or_default().to_owned()
-}
-
 fn or_dash(text: &str) -> String {
     if text.is_empty() {
         "-".to_owned()

@@ -1,6 +1,7 @@
 //! The objects of a tenant, with the stored values for the flags that were omitted.
 
 use guideway_client::{Client, RequestError};
+use guideway_wire::object_head::ObjectHead;
 use serde_json::Value;
 
 use super::{CreateArgs, LABEL, Setting};
@@ -80,7 +81,8 @@ impl CreateArgs {
 /// The stored object, if this command created it. Another one must not weaken the defaults.
 async fn find(client: &Client, object: &Value) -> Result<Option<Value>, RequestError> {
     let stored = client.find(&manifest::path(object)).await?;
-    Ok(stored.filter(|stored| stored["metadata"]["labels"][LABEL] == object["metadata"]["labels"][LABEL]))
+    let tenant_of = |object: &Value| ObjectHead::of(object).metadata.labels.remove(LABEL);
+    Ok(stored.filter(|stored| tenant_of(stored) == tenant_of(object)))
 }
 
 /// Gives the selected fields their stored values, and removes those that have none.

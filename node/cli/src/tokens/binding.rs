@@ -4,6 +4,7 @@
 //! raise the permissions of the user's other tokens.
 
 use guideway_client::list::{DEFAULT_LIMIT, Selectors, list};
+use guideway_client::tokens::TokenRecord;
 use guideway_client::{Client, RequestError};
 use guideway_system::text::percent::encoded;
 use hyper::StatusCode;
@@ -36,12 +37,10 @@ pub(super) async fn role_kind(
 }
 
 /// The ApiToken with its own group added, and the binding of that group to the role.
-pub(super) fn with_role(mut token: Value, role_kind: &str, role: &str, namespace: Option<&str>) -> [Value; 2] {
-    let id = token["metadata"]["name"].as_str().unwrap_or_default().to_owned();
+pub(super) fn with_role(mut token: TokenRecord, role_kind: &str, role: &str, namespace: Option<&str>) -> [Value; 2] {
+    let id = token.id.clone();
     let group = format!("token:{id}");
-    if let Some(groups) = token["spec"]["groups"].as_array_mut() {
-        groups.push(Value::from(group.as_str()));
-    }
+    token.spec.groups.push(group.clone());
     let mut binding = json!({
         "apiVersion": format!("{GROUP}/v1"),
         "kind": "ClusterRoleBinding",
@@ -53,7 +52,7 @@ pub(super) fn with_role(mut token: Value, role_kind: &str, role: &str, namespace
         binding["kind"] = Value::from("RoleBinding");
         binding["metadata"]["namespace"] = Value::from(namespace);
     }
-    [token, binding]
+    [token.manifest(), binding]
 }
 
 /// Whether an object is a binding as [`with_role`] makes it. The label is no evidence, because any writer can set it.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::meta::Uid;
 use guideway_resources::object::{Object, validate_update};
 
@@ -52,9 +53,14 @@ impl State {
             };
             // Access that came back by itself could be hidden from an administrator who wants to revoke it.
             let grants_access = matches!(key.kind, Kind::ApiToken | Kind::RoleBinding | Kind::ClusterRoleBinding);
+            let verb = if self.level < level::COMMANDS_IN_MESSAGES {
+                "run"
+            } else {
+                "use"
+            };
             let message = match self.history.unconfirmed.revision_of(key) {
                 Some(number) => format!(
-                    "its change in revision {number} awaits confirmation; first run `guideway confirm {number}` or `guideway \
+                    "its change in revision {number} awaits confirmation; first {verb} `guideway confirm {number}` or `guideway \
                      rollback --only {number}`"
                 ),
                 None if next.is_ban_of_deleted_gateway(batch, key) => continue,

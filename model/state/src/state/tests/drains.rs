@@ -430,7 +430,7 @@ fn reports_update_drain_progress() {
     assert_eq!(conditions(&world, "d")[1], "Drained=False/Draining");
     assert_eq!(
         status.conditions[1].message,
-        "20 sessions are left: 7 on a, 13 on b; 20 busy (spec.deadline with atDeadline: Close would cut them)"
+        "20 sessions are left: 7 on a, 13 on b; 20 busy (--close-after, or a deadline with atDeadline: Close, would cut them)"
     );
     // Four fewer in one second: the other sixteen take four.
     report(&mut world, "d", &[(1, 6), (2, 10)]);
