@@ -121,6 +121,8 @@ pub(super) struct Set {
     items: Vec<Item>,
     takeover: Takeover,
     confirm_within_ms: Option<u64>,
+    /// Whether a dry run of it warns of its impact.
+    pub(super) estimates_impact: bool,
 }
 
 impl Set {
@@ -131,6 +133,7 @@ impl Set {
             items,
             takeover,
             confirm_within_ms,
+            estimates_impact: true,
         })
     }
 
@@ -190,6 +193,7 @@ pub(super) async fn submit(
     let commit = Commit {
         caller: &target.caller,
         dry_run: parameters.dry_run,
+        estimates_impact: set.estimates_impact,
         purpose: Purpose::Change { confirm_within_ms },
     };
     apply(server, items, &requests, commit).await

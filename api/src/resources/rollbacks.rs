@@ -59,6 +59,7 @@ pub(crate) async fn create(
         let commit = Commit {
             caller: &target.caller,
             dry_run: parameters.dry_run,
+            estimates_impact: true,
             purpose: Purpose::Rollback((!keeps_later).then_some(status.to_revision)),
         };
         received.warnings = match execute(server, &state, target, steps, (&status, commit)).await {

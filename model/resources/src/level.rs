@@ -128,7 +128,7 @@ pub const KUBE_PROXY_AFFINITY: u32 = 11;
 /// Introduced the names of servers, their Drains, and the permission for those.
 pub const SERVERS: u32 = 11;
 
-/// A new user of a floating address does not derive the status of its other users again.
+/// Neither a new user of a floating address nor the Drain of an endpoint derives the status of the other users again.
 pub const INDEPENDENT_USERS: u32 = 11;
 
 /// Introduced the redirect to HTTPS.

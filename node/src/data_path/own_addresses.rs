@@ -75,6 +75,9 @@ impl OwnAddresses<'_> {
 
     /// Whether a check would reach this node, and none of its routes may.
     pub(crate) fn forbids_check(&self, state: &State, watched: &CheckTarget) -> bool {
+        if self.restrictions.is_empty() {
+            return false;
+        }
         let mut targets = [watched.target()].into_iter().chain(watched.agent_target());
         targets
             .any(|target| (state.routes_of_target(watched)).all(|route| self.forbids_probe(state, route, target.ip())))

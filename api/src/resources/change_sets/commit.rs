@@ -22,6 +22,8 @@ use crate::rest::{losses, shares};
 pub(in crate::resources) struct Commit<'a> {
     pub(in crate::resources) caller: &'a Arc<Caller>,
     pub(in crate::resources) dry_run: bool,
+    /// Whether a dry run estimates its impact, for which every node compiles a plan.
+    pub(in crate::resources) estimates_impact: bool,
     pub(in crate::resources) purpose: Purpose,
 }
 
@@ -118,10 +120,15 @@ impl Commit<'_> {
         }
         state.check_level(&command).map_err(refused)?;
         let mut simulation = DryRun::begin(state, server.cluster.time());
+        let (objects, effect) = (objects_of(simulation.outcome(command), items)?, simulation.effect());
+        let warnings = match self.estimates_impact {
+            true => simulation.warnings(server, self.caller).await?,
+            false => Vec::new(),
+        };
         Ok(Written {
-            objects: objects_of(simulation.outcome(command), items)?,
-            effect: simulation.effect(),
-            warnings: simulation.warnings(server, self.caller).await?,
+            objects,
+            effect,
+            warnings,
             index: None,
         })
     }

@@ -252,13 +252,15 @@ impl<'a> Writer<'a> {
 
     async fn submit(&self, mut spec: ChangeSetSpec, dry_run: bool) -> Result<(ChangeSetStatus, Vec<String>), Status> {
         spec.confirm_within = json!(self.confirm_within);
-        let set = Set::read(self.target, spec).map_err(|cause| {
+        let mut set = Set::read(self.target, spec).map_err(|cause| {
             Status::bad_request(format!(
                 "{}: {}",
                 cause.field.trim_start_matches("spec."),
                 cause.message
             ))
         })?;
+        // Nobody reads the warnings of the trial that precedes a write.
+        set.estimates_impact = self.parameters.dry_run;
         let parameters = WriteParameters {
             dry_run,
             ..self.parameters.clone()

@@ -10,7 +10,7 @@ use guideway_resources::level;
 use guideway_resources::meta::Uid;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
-use guideway_resources::resource::{AddressUser, FloatingAddress, GatewayAddress, PoolPurpose};
+use guideway_resources::resource::{AddressUser, Drained, FloatingAddress, GatewayAddress, PoolPurpose};
 use guideway_status::index::Precedence;
 use guideway_status::requests::Request;
 
@@ -60,7 +60,7 @@ impl State {
             let is_gone = self.get(&key).is_none();
             retry |= is_gone && key.name.starts_with(generated::NAME_PREFIX);
             // Both decide which nodes may announce an address, and how.
-            if matches!(key.kind, Kind::IpAddressPool | Kind::Drain) {
+            if key.kind == Kind::IpAddressPool || self.may_drain_node(&key, before.as_ref()) {
                 events.floating.extend(self.index.allocations.all.iter());
                 events.locality.extend(self.index.allocations.all.iter());
             }
@@ -88,6 +88,17 @@ impl State {
             users.extend(self.possible_users());
         }
         (users, retry)
+    }
+
+    /// Whether a changed object is or was the Drain of a node. Older levels treat every Drain as one.
+    fn may_drain_node(&self, key: &ObjectKey, before: Option<&Object>) -> bool {
+        if self.level < level::INDEPENDENT_USERS {
+            return key.kind == Kind::Drain;
+        }
+        before.into_iter().chain(self.get(key)).any(|object| match object {
+            Object::Drain(drain) => matches!(drain.spec.target.drained(), Some(Drained::Node(_))),
+            _ => false,
+        })
     }
 
     fn possible_users(&self) -> Vec<ObjectKey> {

@@ -8,7 +8,7 @@ use guideway_resources::generated;
 use guideway_resources::kind::Kind;
 use guideway_resources::level;
 use guideway_resources::object::{Object, ObjectKey};
-use guideway_resources::resource::{Gateway, GatewayAddress, IpAddressPool, IpFamily, PoolPurpose};
+use guideway_resources::resource::{AddressSharing, Gateway, GatewayAddress, IpAddressPool, IpFamily, PoolPurpose};
 use guideway_status::addresses::usable_value;
 use guideway_status::condition::enumerate;
 use guideway_status::requests::{self, Request, family_of};
@@ -219,6 +219,9 @@ impl State {
             .filter(|_| user.kind != Kind::IpAddressPool);
         let Some(pool) = pool else { return Ok(()) };
         self.check_pool_admits(pool, user)?;
+        if pool.spec.sharing == AddressSharing::AllNamespaces {
+            return Ok(());
+        }
         check_sharing(pool, address, &user.namespace, &self.namespaces_of_address(address))
     }
 
