@@ -33,8 +33,14 @@ const AT_ONCE: usize = 512;
 pub(in crate::engine) struct Orphans {
     by_slot: BTreeMap<u32, Orphan>,
     queue: BTreeSet<(i64, u32)>,
-    /// The IDs of the flows whose client's count last grew by one. That is the FIN, if only a lost node saw it.
-    single_bytes: BTreeMap<u32, u64>,
+    single_bytes: BTreeMap<u32, SingleByte>,
+}
+
+/// A flow whose client's count last grew by one. That is the FIN, if only a lost node saw it.
+struct SingleByte {
+    id: u64,
+    /// Whether the flow was then suspected of having ended.
+    is_of_orphan: bool,
 }
 
 struct Orphan {
@@ -181,19 +187,30 @@ impl Orphans {
     pub(super) fn note_bytes(&mut self, slot: u32, flow: &Flow, bytes: u64) {
         match bytes {
             0 => {}
-            1 => drop(self.single_bytes.insert(slot, flow.mapping.id)),
+            1 => {
+                let id = flow.mapping.id;
+                let is_of_orphan = self.by_slot.get(&slot).is_some_and(|orphan| orphan.id == id);
+                self.single_bytes.insert(slot, SingleByte { id, is_of_orphan });
+            }
             _ => drop(self.single_bytes.remove(&slot)),
         }
     }
 
-    fn has_counted_fin(&self, slot: u32, flow: &Flow) -> bool {
-        self.single_bytes.get(&slot) == Some(&flow.mapping.id) && !flow.has(flag::FIN[FROM_CLIENT])
+    /// The client's last byte, if it may be a FIN that this node has missed.
+    fn counted_fin(&self, slot: u32, flow: &Flow) -> Option<&SingleByte> {
+        let byte = self.single_bytes.get(&slot)?;
+        (byte.id == flow.mapping.id && !flow.has(flag::FIN[FROM_CLIENT])).then_some(byte)
     }
 
-    /// Whether the client has answered the probe of another node that took the flow over, after both sides had closed.
+    /// Whether the client has answered the probe of another node that took the flow over, after both sides had closed. With ECMP
+    /// such answers reach any node, beside those to its own probes.
     fn was_probed_by_peer(&self, slot: u32, flow: &Flow) -> bool {
+        let Some(byte) = self.counted_fin(slot, flow) else {
+            return false;
+        };
         let has_reset_after_fin = flow.has(flag::FIN[FROM_ENDPOINT]) && flow.has(flag::RST[FROM_ENDPOINT]);
-        flow.term > 0 && has_reset_after_fin && self.has_counted_fin(slot, flow)
+        let has_left_time_wait = byte.is_of_orphan && flow.has(flag::RST[FROM_CLIENT]);
+        flow.term > 0 && (has_reset_after_fin || has_left_time_wait)
     }
 
     pub(in crate::engine) fn probe(&mut self, program: &mut Program, inputs: &Inputs) {
@@ -275,9 +292,11 @@ impl Orphans {
     pub(super) fn close_reason(&self, slot: u32, flow: &Flow, reason: Reason) -> Reason {
         let orphan = self.probed_and_silent(slot, flow);
         match reason {
-            Reason::BackendRst if orphan.is_some() || self.was_probed_by_peer(slot, flow) => Reason::ClientFin,
+            Reason::BackendRst | Reason::ClientRst if self.was_probed_by_peer(slot, flow) => Reason::ClientFin,
+            Reason::BackendRst if orphan.is_some() => Reason::ClientFin,
             Reason::ClientRst
-                if orphan.is_some_and(|orphan| orphan.was_in_time_wait(flow) || self.has_counted_fin(slot, flow)) =>
+                if orphan
+                    .is_some_and(|orphan| orphan.was_in_time_wait(flow) || self.counted_fin(slot, flow).is_some()) =>
             {
                 Reason::ClientFin
             }
@@ -318,6 +337,26 @@ mod tests {
             let mut orphans = Orphans::default();
             orphans.note_bytes(0, &flow, 1);
             let reason = orphans.close_reason(0, &flow, Reason::BackendRst);
+            assert_eq!((reason, orphans.fin_bytes(0, &flow, reason)), expected);
+        }
+    }
+
+    #[test]
+    fn reset_that_answers_a_peer_ends_only_an_orphan_without_its_last_byte() {
+        for (is_orphan, expected) in [(false, (Reason::ClientRst, 0)), (true, (Reason::ClientFin, 1))] {
+            let mut flow = Flow {
+                term: 1,
+                ..Flow::default()
+            };
+            (flow.mapping.mode, flow.mapping.client.protocol) = (mode::DIRECT_RETURN, crate::abi::TCP);
+            let mut orphans = Orphans::default();
+            if is_orphan {
+                orphans.add(0, &flow, now(), false);
+            }
+            // The ACK from TIME-WAIT and the reset are more packets than this node's own probes explain.
+            orphans.note_bytes(0, &flow, 1);
+            (flow.packets[FROM_CLIENT], flow.flags) = (2, flag::RST[FROM_CLIENT]);
+            let reason = orphans.close_reason(0, &flow, Reason::ClientRst);
             assert_eq!((reason, orphans.fin_bytes(0, &flow, reason)), expected);
         }
     }
