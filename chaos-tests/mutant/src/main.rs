@@ -43,9 +43,8 @@ fn main() -> ExitCode {
         Ok("no-node-owns") => Arc::new(NoNodeOwns),
         Ok("replication-off") => Arc::new(ReplicationOff),
         part => {
-            let problem = format!(
-                "GUIDEWAY_FAULTY_PART is {part:?}: docs/development/correctness.md has the faulty parts there are"
-            );
+            let problem =
+                format!("GUIDEWAY_FAULTY_PART is {part:?}: use one of the names in chaos-tests/mutant/src/main.rs");
             writeln!(std::io::stderr(), "{problem}").ok();
             return ExitCode::FAILURE;
         }
