@@ -16,6 +16,7 @@ mod idle_close;
 mod model;
 mod move_counts;
 mod namespaces;
+mod netlink;
 mod packets;
 mod port_reuse;
 mod races;

@@ -14,6 +14,7 @@ use crate::fixture::{World, backend, gateway, key, route, tcp};
 use crate::naming::{Answer, NameReport};
 use crate::outcome::{Outcome, Refusal};
 use crate::plan::tests::compile_small;
+use crate::problems::{self, Severity};
 use crate::state::{Happening, State};
 
 const NAME: &str = "db.test";
@@ -95,6 +96,25 @@ fn resolved_message(world: &World) -> String {
         .iter()
         .find(|condition| condition.condition_type == "ResolvedRefs");
     resolved.expect("a condition").message.clone()
+}
+
+#[test]
+fn name_that_no_node_can_resolve_is_a_warning() {
+    let mut world = world();
+    let warnings = |world: &World| {
+        let found = problems::list(&world.state, world.state.time()).into_iter();
+        let stale = found.filter(|problem| problem.reason == "NameNotResolved");
+        Vec::from_iter(stale.map(|problem| (problem.name, problem.severity)))
+    };
+    find(&mut world, 1, &answer(&[1], &[]));
+    for node in 1..=3 {
+        assert_eq!(warnings(&world), [], "node {node} still resolves it");
+        find(&mut world, node, &failing());
+    }
+    assert_eq!(known(&world), addresses(&[1]));
+    assert_eq!(warnings(&world), [("b".to_owned(), Severity::Warning)]);
+    find(&mut world, 2, &answer(&[1], &[]));
+    assert_eq!(warnings(&world), []);
 }
 
 #[test]
