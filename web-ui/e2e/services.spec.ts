@@ -51,6 +51,7 @@ test("a promoted canary outlasts the form, and one that is down is red", async (
   await page.getByLabel("Weight of broken").fill("0");
   await submit(page, "Save weights");
   await expect(page.getByRole("table", { name: "Endpoints" }).getByRole("row", { name: old })).toContainText("weight 0");
+  await expect(page.getByLabel(`Endpoint ${old}`, { exact: true })).toContainText("weight 0");
   await shot(page, "promoted");
   await press(page, "Health check of default/store");
   await expect(page.getByLabel("Applies to")).toHaveValue("Backend default/v2");

@@ -72,7 +72,8 @@ pub enum StatsState {
 #[serde(rename_all = "camelCase")]
 pub struct StatsStatus {
     /// Up; Degraded if it has a problem, or something below it is down; Down; Draining for an endpoint that only finishes its sessions;
-    /// Standby for an unused standby endpoint; Inactive for a route that no listener serves, or a listener without a route.
+    /// Standby for an unused standby endpoint; Inactive for a route that no listener serves, a listener without a route, or an endpoint
+    /// with weight 0.
     pub state: StatsState,
     /// Why clients are not served, the worst first.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]

@@ -1,5 +1,6 @@
 //! Lists the listeners, routes and endpoints that have statistics, with their availability.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,6 +10,9 @@ use guideway_plan::plan::{EndpointPhase, Entry, ListenerName, ListenerService, P
 use guideway_plan::traffic::{Key, RouteName};
 use guideway_resources::kind::Kind;
 use guideway_resources::name::Name;
+use guideway_resources::object::{Object, ObjectKey};
+use guideway_status::backend_ref::resolve;
+use guideway_status::endpoints::endpoints;
 use guideway_status::view::StateView;
 
 use crate::serving::{self, Problems};
@@ -28,7 +32,7 @@ pub enum Availability {
     Draining,
     /// An endpoint that takes sessions only while no primary endpoint does.
     Standby,
-    /// A route that no listener serves; a listener without a route.
+    /// A route that no listener serves; a listener without a route; an endpoint without weight.
     Inactive,
 }
 
@@ -89,7 +93,7 @@ pub fn inventory_with(state: &State, plan: Option<&Plan>, problems: &Problems) -
                 };
                 facts.listeners.insert(name.clone());
                 if pools.insert(Arc::as_ptr(&route.pool)) {
-                    facts.add_entries(state, &route.namespace, &route.pool.entries);
+                    facts.add_entries(state, route);
                 }
             }
         }
@@ -152,8 +156,11 @@ impl Item {
 }
 
 impl RouteInfo {
-    fn add_entries(&mut self, state: &State, namespace: &str, entries: &[Entry]) {
-        for entry in entries {
+    fn add_entries(&mut self, state: &State, route: &Route) {
+        let kind = self.kind;
+        let unweighted = LazyCell::new(|| unweighted(state, &Name::new(&route.namespace, &route.name).key(kind)));
+        let has_drain = |address| StateView::drain_effect(state, &route.namespace, address).is_some();
+        for entry in &route.pool.entries {
             let Entry::Endpoint { address, standing, .. } = entry else {
                 self.has_invalid_ref = true;
                 continue;
@@ -162,10 +169,9 @@ impl RouteInfo {
                 EndpointPhase::Ready => Availability::Up,
                 EndpointPhase::Down => Availability::Down,
                 EndpointPhase::Standby => Availability::Standby,
-                EndpointPhase::Draining
-                    if self.elects_endpoint && StateView::drain_effect(state, namespace, *address).is_none() =>
-                {
-                    Availability::Standby
+                EndpointPhase::Draining if self.elects_endpoint && !has_drain(*address) => Availability::Standby,
+                EndpointPhase::Draining if unweighted.contains(address) && !has_drain(*address) => {
+                    Availability::Inactive
                 }
                 EndpointPhase::Draining | EndpointPhase::Closing | EndpointPhase::Leaving => Availability::Draining,
             };
@@ -206,6 +212,26 @@ impl RouteInfo {
         }
         items.insert(Key::Route(name), route);
     }
+}
+
+/// The endpoints of a route that have weight 0, or whose backendRef has.
+fn unweighted(state: &State, key: &ObjectKey) -> BTreeSet<SocketAddr> {
+    let mut addresses = BTreeSet::new();
+    let Some(route) = state.get(key).and_then(Object::as_route) else {
+        return addresses;
+    };
+    for backend in route.spec.backend_refs() {
+        let Ok(referent) = resolve(state, key, backend) else {
+            continue;
+        };
+        let (found, _) = endpoints(state, &route, &referent);
+        for (address, weight) in found.ready {
+            if backend.weight == 0 || weight == 0 {
+                addresses.insert(address);
+            }
+        }
+    }
+    addresses
 }
 
 fn stored_routes(state: &State) -> BTreeMap<RouteName, RouteInfo> {

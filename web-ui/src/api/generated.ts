@@ -5079,7 +5079,7 @@ export interface components {
             /** @description Its state and its statistics. */
             status?: {
                 /**
-                 * @description Up; Degraded if it has a problem, or something below it is down; Down; Draining for an endpoint that only finishes its sessions; Standby for an unused standby endpoint; Inactive for a route that no listener serves, or a listener without a route.
+                 * @description Up; Degraded if it has a problem, or something below it is down; Down; Draining for an endpoint that only finishes its sessions; Standby for an unused standby endpoint; Inactive for a route that no listener serves, a listener without a route, or an endpoint with weight 0.
                  * @enum {string}
                  */
                 state?: "Up" | "Degraded" | "Down" | "Draining" | "Standby" | "Inactive";

@@ -7,6 +7,7 @@ export interface Serving {
 }
 
 const UNKNOWN: Serving = { tone: "plain", text: "state unknown" };
+const NO_WEIGHT: Serving = { tone: "plain", text: "weight 0" };
 
 const STATES = {
   Up: { tone: "good", text: "serving" },
@@ -22,6 +23,7 @@ const FAILING_SHARE = 0.05;
 
 export function serving(stats: TrafficStats | undefined): Serving {
   const { state, total, problems = [] } = stats?.status ?? {};
+  if (state === "Inactive" && stats?.spec?.endpoint) return NO_WEIGHT;
   if (state !== "Up") return state ? STATES[state] : UNKNOWN;
   const { errors = 0, sessions = 0 } = total?.rates ?? {};
   if (errors > 0 && errors >= sessions * FAILING_SHARE) return { tone: errors >= sessions / 2 ? "bad" : "warn", text: "failing" };

@@ -30,7 +30,7 @@ export function severity(stats: TrafficStats): number {
   if (state === "Down") return 4;
   if (state === "Degraded") return 3;
   if (recentErrors(stats) > 0) return 2;
-  return state === "Inactive" || stats.status?.problems?.length ? 1 : 0;
+  return (state === "Inactive" && !stats.spec?.endpoint) || stats.status?.problems?.length ? 1 : 0;
 }
 
 const NAMES = new Intl.Collator("en", { numeric: true });
