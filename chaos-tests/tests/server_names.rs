@@ -96,6 +96,40 @@ fn a_team_drains_its_server_by_name() {
     assert!(team.exits(0, &format!("drain {} -n default", first.ip())).is_err());
 }
 
+#[test]
+fn undrain_waits_for_a_server_that_is_still_starting() {
+    let cluster = Cluster::start();
+    let cli = CommandLine::new(cluster.kubeconfig());
+    let [restarted, other] = [0, 1].map(|number| Endpoint::start("web", cluster.addresses().endpoint(number)));
+    let (address, port) = (restarted.address(), cluster.free_port());
+    // No regular probe notices the stop during this test.
+    cli.must(&format!(
+        "expose web --port {port} --to web-1={address} --to web-2={} --check-interval 10m",
+        other.address()
+    ));
+    assert!(cli.must("get servers").out.contains("web-1"));
+    for name in cli.names("endpointhealths") {
+        wait::until("every node has probed the servers once", || {
+            let health = cli.exits(0, &format!("get {name} -o json"))?.out;
+            (health.matches("\"lastProbe\"").count() == 3)
+                .then_some(())
+                .ok_or(health)
+        });
+    }
+    cli.must("drain web-1 -n default");
+    drop(restarted);
+    let drain = format!("{GROUP}/namespaces/default/servers/web-1/drain?wait=1s");
+    let response = cluster.api(0).send("DELETE", &drain, &json!({})).expect("a response");
+    assert_eq!(response.status, 202, "{}", response.text());
+    assert_eq!(cli.names("drains"), [""; 0]);
+
+    let _restarted = Endpoint::start_at("web", address);
+    wait::until("the server is back", || {
+        let response = cluster.api(0).send("DELETE", &drain, &json!({})).expect("a response");
+        (response.status == 200).then_some(()).ok_or_else(|| response.text())
+    });
+}
+
 fn with_role_changes_weight(cluster: &Cluster, cli: &CommandLine) {
     let maintainer = with_role(cluster, cli, "maintainer");
     wait::until("a maintainer sets a weight", || {

@@ -1,6 +1,7 @@
 //! `Server` of `guideway.dev/v1alpha1`: the endpoints of one machine in a namespace. It is computed from the Backends and EndpointSlices.
 
 pub(crate) mod drain;
+mod fresh_checks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -26,6 +26,9 @@ use super::{Phase, RpcRequest, RpcResponse, addresses, encode, rebalance, rollou
 use crate::data_path::DataPath;
 use crate::telemetry::user_events::UserEventLog;
 
+/// A request for an older result brings the next probe forward.
+const OLD_PROBE_MS: u64 = 2000;
+
 /// Handles RPCs from peers and from this node.
 #[derive(Clone)]
 pub(crate) struct RpcServer {
@@ -209,9 +212,14 @@ impl RpcServer {
 
     fn probe_status(&self, data_plane: &DataPlane, watched: &CheckTarget) -> Option<Met> {
         let prober = self.phase.borrow().prober()?.clone();
+        let probe = prober.last(watched);
+        // The caller may be waiting for a current result, as after a drain.
+        if probe.as_ref().is_none_or(|probe| probe.age_ms > OLD_PROBE_MS) {
+            prober.hurry([watched]);
+        }
         let ejections = data_plane.ejections().into_iter();
         Some(Met {
-            probe: prober.last(watched),
+            probe,
             ejections: ejections
                 .filter(|ejection| ejection.endpoint == watched.endpoint)
                 .collect(),

@@ -19,6 +19,7 @@ pub(super) static EXPOSED_SERVICE: &[Column] = &[
 ];
 
 pub(super) static SERVER: &[Column] = &[
+    NAME,
     column("Endpoints", "Its addresses and ports.", |object| {
         short_list(items(object, "/spec/endpoints").map(|endpoint| plain(&endpoint["address"])))
     }),

@@ -17,6 +17,7 @@ use guideway_state::State;
 use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::fresh_checks::FreshChecks;
 use super::{Row, combined};
 use crate::catalog::Verb;
 use crate::context::Server;
@@ -59,7 +60,8 @@ pub(crate) async fn handle(
     parameters: &Parameters,
     request: Request,
 ) -> Result<Response<Body>, Status> {
-    let deadline = Instant::now() + wait_time(parameters)?;
+    let began = Instant::now();
+    let deadline = began + wait_time(parameters)?;
     let _permit = server.admit_watch(&target.caller)?;
     let mut shutdown = request.extensions().get::<ShutdownSignal>().cloned();
     let (head, body) = request.into_parts();
@@ -80,15 +82,22 @@ pub(crate) async fn handle(
         }
     };
     let mut applied = server.cluster.watch();
+    let awaits_checks = verb == Verb::Delete && deadline > began && !write.dry_run;
+    let mut checks = awaits_checks.then(|| FreshChecks::new(&applied.borrow().state, target, began));
     let row = loop {
         let state = Arc::clone(&applied.borrow_and_update().state);
-        let row = progress(&state, target, verb, write.dry_run)?;
+        let mut row = progress(&state, target, verb, write.dry_run)?;
+        // The result of a probe changes no state.
+        let polls = row.body.status.waiting_for.is_none();
+        if polls && let Some(checks) = &mut checks {
+            row.body.status.waiting_for = checks.obstacle(server).await;
+        }
         if row.body.status.waiting_for.is_none() || write.dry_run {
             break row;
         }
         let changed = async {
             sleep(PAUSE).await;
-            applied.changed().await
+            if polls { Ok(()) } else { applied.changed().await }
         };
         tokio::select! {
             biased;

@@ -63,7 +63,7 @@ impl State {
     }
 
     /// Whether a route's traffic goes to one elected endpoint, so that its others are in reserve.
-    pub(crate) fn elects_endpoint(&self, route: &ObjectKey) -> bool {
+    pub fn elects_endpoint(&self, route: &ObjectKey) -> bool {
         let references = self.route(route).map(|route| backends_of(&route)).unwrap_or_default();
         references.iter().filter_map(|key| self.backend(key)).any(|backend| {
             backend.spec.single_writer.is_some()
