@@ -94,6 +94,10 @@ async fn finalize(args: FinalizeArgs) -> Result<(), Failure> {
         (false, true) => FinalizeMode::AcceptChanges,
     };
     let Finalized { from, to, changes } = node.finalize(mode).await?;
+    if to < level::CURRENT {
+        let problem = "this node still runs an older release; run `guideway upgrade` on every node, and then finalize";
+        return Err(guideway_consensus::LocalClientError::Failed(problem.to_owned()).into());
+    }
     if from == to {
         return print(&format!("the cluster is at level {to} already; nothing to finalize\n"));
     }

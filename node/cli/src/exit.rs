@@ -182,6 +182,11 @@ pub(super) enum Failure {
 }
 
 impl Failure {
+    /// Whether a node may have refused the command.
+    pub(super) fn may_be_refusal(&self) -> bool {
+        [CLUSTER, USAGE].contains(&self.code())
+    }
+
     fn code(&self) -> u8 {
         match self {
             Failure::Runtime(_) | Failure::Output(_) | Failure::Host(_) => FAILED,

@@ -31,6 +31,7 @@ mod maintenance;
 mod manifest;
 mod markdown;
 mod objects;
+mod older_node;
 mod output;
 mod pool;
 mod problems;
@@ -352,14 +353,22 @@ pub fn main(binary: &dyn Binary) -> ExitCode {
         Err(error) => return exit::report(&Failure::Runtime(error)),
     };
     let result = runtime.block_on(execute(command, binary));
+    let note = match &result {
+        Err(failure) if failure.may_be_refusal() => runtime.block_on(older_node::note()),
+        Ok(()) | Err(_) => None,
+    };
     // Stop logging first, or cancelled tasks would log errors after the final message.
     binary.end_logging();
     // Lookups and drains that are still in progress after a second signal must not hold the process.
     runtime.shutdown_background();
-    match result {
+    let code = match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => exit::report(&failure),
+    };
+    if let Some(note) = note {
+        wait::report(&note);
     }
+    code
 }
 
 impl From<RunArgs> for RunOptions {
@@ -530,6 +539,7 @@ fn access(args: &ServerArgs) -> Result<Access, Failure> {
     if let Some(warning) = access.expiry_warning(&kubeconfig, rustls_pki_types::UnixTime::now())? {
         wait::report(&format!("Warning: {warning}"));
     }
+    older_node::remember(&access);
     Ok(access)
 }
 

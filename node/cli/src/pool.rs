@@ -28,14 +28,17 @@ pub(super) enum Task {
         #[arg(required = true, value_delimiter = ',', value_parser = address_range)]
         addresses: Vec<AddressRange>,
     },
-    /// Change the forwarding mode of an address pool's routes that set none; open connections keep theirs
+    /// Change an address pool's forwarding mode or API address; open connections keep their mode
     Set {
         /// Name of the IPAddressPool
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         name: String,
         /// With Auto, connections survive the loss of a node where they can; forwarded packets bypass the nodes' firewalls
-        #[arg(long, value_name = "MODE", value_parser = ["Auto", "Proxy"])]
-        forwarding: String,
+        #[arg(long, value_name = "MODE", value_parser = ["Auto", "Proxy"], required_unless_present = "api_address")]
+        forwarding: Option<String>,
+        /// One of the addresses, on which the nodes also serve the API and the dashboard
+        #[arg(long, value_name = "ADDRESS")]
+        api_address: Option<std::net::IpAddr>,
     },
     /// List the address pools, with their addresses and how many are in use
     List(OutputArg),
@@ -103,8 +106,19 @@ pub(super) async fn execute(client: &Client, task: &Task) -> Result<(), Failure>
     print(&match task {
         Task::Create(args) => create(client, args).await?,
         Task::Add { name, addresses } => change(client, name, addresses, &[]).await?,
-        Task::Set { name, forwarding } => {
-            patch(client, name, &json!({"spec": {"defaultForwardingMode": forwarding}})).await?
+        Task::Set {
+            name,
+            forwarding,
+            api_address,
+        } => {
+            let mut spec = serde_json::Map::new();
+            spec.extend(
+                forwarding
+                    .as_ref()
+                    .map(|mode| ("defaultForwardingMode".to_owned(), json!(mode))),
+            );
+            spec.extend(api_address.map(|address| ("apiAddress".to_owned(), json!(address))));
+            patch(client, name, &json!({"spec": spec})).await?
         }
         Task::List(format) => get::all_of(client, "ipaddresspools", format.output).await?,
         Task::Remove { name, addresses } if addresses.is_empty() => delete(client, name).await?,
