@@ -40,7 +40,7 @@ const REPORT_DELAY: i64 = SECOND;
 /// The half-open timeout under pressure while a peer may yet report the SYN-ACK: longer than it takes to notice that a peer is lost.
 const UNVERIFIED_UNDER_PRESSURE: i64 = 5 * SECOND;
 /// How far an acknowledgement may be ahead of the last sequence number that a lost node has reported.
-const UNREPORTED_BYTES: u32 = 1 << 22;
+pub(crate) const UNREPORTED_BYTES: u32 = 1 << 22;
 const LONGEST_REPORT_INTERVAL: i64 = 30 * SECOND;
 
 /// A flow's timeouts and limits from the plan.

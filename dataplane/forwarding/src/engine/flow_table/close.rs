@@ -136,6 +136,7 @@ impl FlowTable {
         let reason = program.close_reason(slot, flow, reason);
         let duration = self.orphans.duration(slot, flow).or(lifetime::duration(flow, reason));
         let fin_bytes = self.orphans.fin_bytes(slot, flow, reason);
+        let missed_reply_bytes = self.orphans.missed_reply_bytes(slot, flow, reason);
         let end = self.orphans.last_event(slot, flow, reason);
         if (self.set_open(slot, false) || has_failed)
             && let Some(report) = self.report(slot, flow, service, end)
@@ -143,6 +144,7 @@ impl FlowTable {
             report.performance = program.performance(slot, flow);
             report.row.age = duration.unwrap_or(report.row.age);
             report.row.bytes[FROM_CLIENT] -= fin_bytes.min(report.row.bytes[FROM_CLIENT]);
+            report.row.bytes[FROM_ENDPOINT] += missed_reply_bytes;
         }
     }
 }

@@ -11,7 +11,7 @@ use super::tracked::{Tracked, state};
 use crate::abi::{FROM_CLIENT, FROM_ENDPOINT, Flow, flag, mode};
 use crate::engine::peers::is_open;
 use crate::engine::{Inputs, Program, now, number};
-use crate::lifetime::SECOND;
+use crate::lifetime::{SECOND, UNREPORTED_BYTES};
 use crate::session::{Event, Reason};
 
 /// The silence before a probe, and the time for its answer.
@@ -282,6 +282,19 @@ impl Orphans {
         u64::from(is_unseen && (self.probed_and_silent(slot, flow).is_some() || self.was_probed_by_peer(slot, flow)))
     }
 
+    /// The endpoint's bytes that only the lost node saw. The client's answer from TIME-WAIT acknowledges them, and the endpoint's FIN.
+    pub(super) fn missed_reply_bytes(&self, slot: u32, flow: &Flow, reason: Reason) -> u64 {
+        if flow.mapping.mode != mode::NAT || lacks_replies(flow) || self.fin_bytes(slot, flow, reason) == 0 {
+            return 0;
+        }
+        // With ECMP the answer may have passed a peer that has not reported it yet. The acknowledgement is then old, or unset.
+        let has_answer = self.counted_fin(slot, flow).is_some();
+        match flow.ack.wrapping_sub(flow.sequence[FROM_ENDPOINT]) {
+            ahead @ 1..UNREPORTED_BYTES if has_answer => u64::from(ahead - 1),
+            _ => 0,
+        }
+    }
+
     /// The duration of a flow that only a probe has ended.
     pub(super) fn duration(&self, slot: u32, flow: &Flow) -> Option<Duration> {
         let nanoseconds = self.probed_and_silent(slot, flow)?.seen - flow.created;
@@ -358,6 +371,32 @@ mod tests {
             (flow.packets[FROM_CLIENT], flow.flags) = (2, flag::RST[FROM_CLIENT]);
             let reason = orphans.close_reason(0, &flow, Reason::ClientRst);
             assert_eq!((reason, orphans.fin_bytes(0, &flow, reason)), expected);
+        }
+    }
+
+    #[test]
+    fn answer_to_a_probe_shows_the_replies_that_a_lost_node_did_not_report() {
+        let next = u32::MAX - 9;
+        for (ack, answer_bytes, expected) in [
+            (next.wrapping_add(64 + 1), 1, 64),
+            (next, 1, 0),
+            (next - 5, 1, 0),
+            (1 << 30, 1, 0),
+            (0, 0, 0),
+        ] {
+            let mut flow = Flow {
+                flags: flag::KNOWN[FROM_ENDPOINT],
+                sequence: [0, next],
+                ..Flow::default()
+            };
+            (flow.mapping.mode, flow.mapping.client.protocol) = (mode::NAT, crate::abi::TCP);
+            let mut orphans = Orphans::default();
+            orphans.add(0, &flow, now(), false);
+            orphans.by_slot.get_mut(&0).expect("added").probes = 1;
+            orphans.note_bytes(0, &flow, answer_bytes);
+            (flow.ack, flow.packets) = (ack, [answer_bytes, 1]);
+            let reason = orphans.close_reason(0, &flow, Reason::BackendRst);
+            assert_eq!(orphans.missed_reply_bytes(0, &flow, reason), expected);
         }
     }
 
