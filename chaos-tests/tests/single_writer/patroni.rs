@@ -166,7 +166,11 @@ impl Run<'_> {
         if !matches!(fault, Fault::PrimaryKilled | Fault::PrimaryIsolated) {
             // The node misses a change that Guideway was not told of.
             wait::until("a switchover", || {
-                lab.try_run(OUTSIDE, &self.patroni.switchover_command(successor(primary)))
+                match lab.try_run(OUTSIDE, &self.patroni.switchover_command(successor(primary))) {
+                    // An earlier attempt took effect after patronictl had given up waiting.
+                    Err(error) if error.contains("target and source are the same") => Ok(()),
+                    result => result.map(drop),
+                }
             });
         }
         let (next, _) = wait_for_writer(self.site, others(node)[0], "db", |number| number != primary);
