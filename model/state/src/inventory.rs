@@ -170,7 +170,7 @@ impl RouteInfo {
                 EndpointPhase::Down => Availability::Down,
                 EndpointPhase::Standby => Availability::Standby,
                 EndpointPhase::Draining if self.elects_endpoint && !has_drain(*address) => Availability::Standby,
-                EndpointPhase::Draining if unweighted.contains(address) && !has_drain(*address) => {
+                EndpointPhase::Draining if !has_drain(*address) && unweighted.contains(address) => {
                     Availability::Inactive
                 }
                 EndpointPhase::Draining | EndpointPhase::Closing | EndpointPhase::Leaving => Availability::Draining,

@@ -203,7 +203,7 @@ impl Remedies {
     }
 }
 
-/// What a Drain waits for, each with the setting that would end it.
+/// Describes the busy sessions, idle sessions and sticky clients that delay a Drain, each with the setting that would end the wait.
 fn awaited(drain: &Drain, remedies: Remedies) -> impl Iterator<Item = String> {
     let (spec, DrainDetails { idle, kept_clients }) = (&drain.spec, drain.details());
     let busy = drain.remaining().unwrap_or(0).saturating_sub(idle);
