@@ -60,6 +60,8 @@ enum flow_flag {
 	EVICTED = GAP,
 	UNREPLICATED = 1 << 30,
 };
+/* Outside the enumeration, whose constants would otherwise become unsigned. */
+#define NO_SOCKET (1U << 31)
 
 /* The client has a small path MTU or is this node, so replies take the slow path. */
 #define SLOW_REPLIES (1U << 31)

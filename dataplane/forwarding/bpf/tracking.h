@@ -131,6 +131,12 @@ INLINE int advance(struct flow *f, const u32 direction, u32 end, u32 fin)
 	return distance - fin;
 }
 
+/* RFC 9293, section 3.5.2: a host that has no such connection answers with a reset without ACK. An application's abort has an ACK. */
+INLINE u32 reset_flags(const struct packet *p, const u32 direction)
+{
+	return RST << direction | (p->tcp_flags & TCP_ACK ? 0 : NO_SOCKET);
+}
+
 INLINE int track_client_reset(const struct packet *p, const struct flow *f, u32 slot)
 {
 	u32 flags = f->flags;
@@ -138,7 +144,7 @@ INLINE int track_client_reset(const struct packet *p, const struct flow *f, u32 
 	/* A FIN beyond a gap has moved the sequence number, and may have been blind too. */
 	if (!is_exact || (flags & GAP && flags & FIN << FROM_CLIENT))
 		return IGNORED;
-	return note_end(slot, RST << FROM_CLIENT);
+	return note_end(slot, reset_flags(p, FROM_CLIENT));
 }
 
 /* Tracks the client's segment in `scratch.packet`. */
@@ -203,7 +209,7 @@ GLOBAL int track_endpoint_control(u32 slot)
 	if (tcp & TCP_RST) {
 		/* A reset that answers a segment has that segment's acknowledgement as its number. */
 		if (is_exact_reset(p, f, FROM_ENDPOINT) || (flags & HALF_OPEN ? refuses_syn(p, f) : p->sequence == f->ack))
-			return note_end(slot, RST << FROM_ENDPOINT);
+			return note_end(slot, reset_flags(p, FROM_ENDPOINT));
 		return IGNORED;
 	}
 	if (!(flags & HALF_OPEN) || !acknowledges_syn(p, f))

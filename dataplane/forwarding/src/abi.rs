@@ -521,6 +521,8 @@ pub(crate) mod flag {
     pub(crate) const EVICTED: u32 = GAP;
     /// It was created under pressure, and the peers hear of it only once its client has proved real.
     pub(crate) const UNREPLICATED: u32 = 1 << 30;
+    /// The reset came from a host that no longer had the connection, and not from an application that aborted it.
+    pub(crate) const NO_SOCKET: u32 = 1 << 31;
 }
 
 /// The flags of a flow that began with a SYN cookie, and the low byte of a cookie (`bpf/offsets.h`).

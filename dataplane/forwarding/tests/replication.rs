@@ -408,6 +408,25 @@ fn a_quick_restart_does_not_keep_an_ended_session_listed() {
     }
 }
 
+/// Node 1 is cut off after the handshake, and the connection ends there. With ECMP, the answer to a third node's keepalive may reach node 2.
+#[test]
+fn a_reset_after_a_takeover_is_logged_only_if_the_client_still_had_the_connection() {
+    let (client, vip, pool) = (client(true, 1), vip(true), pool(true, &[1], mode(ForwardingMode::Nat)));
+    for (ack, expected) in [(None, Event::Released), (Some(501), Event::Closed(Reason::ClientRst))] {
+        let [first, second] = active_active(&plan(
+            socket(true, Protocol::Tcp),
+            pool.clone(),
+            ClientSettings::default(),
+        ));
+        connect(&first, client, vip);
+        first.wait_for(Event::Opened);
+        second.pull_from(&first);
+        second.forward(&tcp((client, vip, IN), "R", (101, ack), &[]));
+        let is_end = |event: &Event| matches!(event, Event::Released | Event::Closed(_));
+        assert_eq!(until("the end", || second.events().into_iter().find(is_end)), expected);
+    }
+}
+
 /// Node 1 reports nothing, as when it is frozen, until it has ended the half-closed session.
 #[test]
 fn a_late_ack_through_another_node_does_not_undo_the_fin() {

@@ -86,6 +86,7 @@ impl FlowTable {
         let Some(cell) = program.kernel.slots.get(slot) else {
             return;
         };
+        let is_silent_takeover = self.takeovers.is_silent(slot, flow);
         self.takeovers.remove(slot);
         let lingers = flow.is_tcp() && !flow.has(flag::HALF_OPEN | flag::UNLINKED);
         let has_ended = lifetime::ending(flow).is_some();
@@ -137,7 +138,7 @@ impl FlowTable {
         let duration = self.orphans.duration(slot, flow).or(lifetime::duration(flow, reason));
         let fin_bytes = self.orphans.fin_bytes(slot, flow, reason);
         let missed_reply_bytes = self.orphans.missed_reply_bytes(slot, flow, reason);
-        let end = self.orphans.last_event(slot, flow, reason);
+        let end = self.orphans.last_event(slot, flow, reason, is_silent_takeover);
         if (self.set_open(slot, false) || has_failed)
             && let Some(report) = self.report(slot, flow, service, end)
         {

@@ -10,7 +10,8 @@ use crate::kernel::Slot;
 use crate::lifetime::SECOND;
 
 /// The flags that mean the same on every node, and are never cleared.
-const SHARED: u32 = flag::FIN[0] | flag::FIN[1] | flag::RST[0] | flag::RST[1] | flag::ENDPOINT_FIRST | flag::STICKY;
+const SHARED: u32 =
+    flag::FIN[0] | flag::FIN[1] | flag::RST[0] | flag::RST[1] | flag::NO_SOCKET | flag::ENDPOINT_FIRST | flag::STICKY;
 
 /// The state of a handshake, which a flow keeps when it is installed from another table.
 const HANDSHAKE: u32 = flag::HALF_OPEN | flag::UNVERIFIED_ACK | flag::INCONCLUSIVE;

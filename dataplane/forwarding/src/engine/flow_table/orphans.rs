@@ -56,7 +56,7 @@ struct Orphan {
     is_carrier_alive: bool,
     /// The probes that were repeated because nothing has answered. The answers may have gone to a node that is paused or cut off.
     repeats: u8,
-    /// Whether this node knew only its SYN, and so has no counts for it.
+    /// Whether this node knew only its handshake, and so has no counts for it.
     is_unreported: bool,
 }
 
@@ -82,7 +82,7 @@ impl Orphan {
             due: now + INTERVAL,
             is_carrier_alive,
             repeats: 0,
-            is_unreported: flow.has(flag::HALF_OPEN) || lacks_replies(flow),
+            is_unreported: flow.has(flag::HALF_OPEN) || lacks_replies(flow) || flow.bytes == [0; 2],
         }
     }
 
@@ -258,22 +258,37 @@ impl Orphans {
     }
 
     fn probed_and_silent(&self, slot: u32, flow: &Flow) -> Option<&Orphan> {
+        // An application's abort is no answer to a probe.
+        if flow.has(flag::RST[FROM_CLIENT]) && !flow.has(flag::NO_SOCKET) {
+            return None;
+        }
         (self.by_slot.get(&slot))
             .filter(|orphan| orphan.probes > 0 && now() < orphan.probed + 2 * INTERVAL && orphan.is_silent(flow))
     }
 
     /// A session that had ended on a node that is only cut off from this one has been logged there. One without counts would be
     /// logged with false ones.
-    pub(super) fn last_event(&self, slot: u32, flow: &Flow, reason: Reason) -> Event {
+    pub(super) fn last_event(&self, slot: u32, flow: &Flow, reason: Reason, is_silent_takeover: bool) -> Event {
         let is_reset = matches!(reason, Reason::ClientRst | Reason::BackendRst);
-        match self.probed_and_silent(slot, flow) {
-            Some(orphan) if orphan.is_carrier_alive || orphan.is_unreported => Event::Released,
-            // That peer has taken the flow over too, and the reset answers its probe.
-            None if is_reset && lacks_replies(flow) && !flow.has(flag::HALF_OPEN) && !flow.is_handed_over() => {
-                Event::Released
-            }
-            Some(_) | None => Event::Closed(reason),
+        let is_released = match self.probed_and_silent(slot, flow) {
+            Some(orphan) => orphan.is_carrier_alive || orphan.is_unreported,
+            None if !is_reset || flow.has(flag::HALF_OPEN) => false,
+            // A peer has taken the flow over too, and the reset answers its probe.
+            None if is_silent_takeover && self.had_ended_before_reset(slot, flow) => true,
+            None => lacks_replies(flow) && !flow.is_handed_over(),
+        };
+        if is_released {
+            Event::Released
+        } else {
+            Event::Closed(reason)
         }
+    }
+
+    /// Whether the sender of the reset no longer had the connection, although this node has seen neither a FIN nor data from the client.
+    fn had_ended_before_reset(&self, slot: u32, flow: &Flow) -> bool {
+        // An endpoint resets the client's answer from TIME-WAIT, which is one number ahead.
+        let answers_probe = flow.has(flag::RST[FROM_CLIENT]) || self.counted_fin(slot, flow).is_some();
+        flow.has(flag::NO_SOCKET) && !flow.has(flag::FIN[FROM_CLIENT]) && answers_probe
     }
 
     /// 1 if the answer to a probe has counted the client's FIN, which only the lost node saw, as a byte.
@@ -331,12 +346,33 @@ mod tests {
                 ..Flow::default()
             };
             (flow.mapping.mode, flow.mapping.client.protocol) = (mode::NAT, crate::abi::TCP);
-            Orphans::default().last_event(0, &flow, Reason::ClientRst)
+            Orphans::default().last_event(0, &flow, Reason::ClientRst, false)
         };
         assert_eq!(
             [0, flag::KNOWN[FROM_ENDPOINT]].map(event),
             [Event::Released, Event::Closed(Reason::ClientRst)]
         );
+    }
+
+    #[test]
+    fn silent_takeover_is_not_logged_if_its_connection_had_already_ended() {
+        let (client, endpoint) = (flag::RST[FROM_CLIENT], flag::RST[FROM_ENDPOINT]);
+        for (flags, bytes, is_silent, is_logged) in [
+            (client | flag::NO_SOCKET, 0, true, false),
+            (endpoint | flag::NO_SOCKET, 1, true, false),
+            (client, 0, true, true),
+            (client | flag::NO_SOCKET, 0, false, true),
+            (client | flag::NO_SOCKET | flag::FIN[FROM_CLIENT], 0, true, true),
+            (endpoint | flag::NO_SOCKET, 64, true, true),
+        ] {
+            let mut flow = Flow::default();
+            (flow.flags, flow.term) = (flags | flag::KNOWN[FROM_ENDPOINT], 1);
+            (flow.mapping.mode, flow.mapping.client.protocol) = (mode::NAT, crate::abi::TCP);
+            let mut orphans = Orphans::default();
+            orphans.note_bytes(0, &flow, bytes);
+            let event = orphans.last_event(0, &flow, Reason::ClientRst, is_silent);
+            assert_eq!(event != Event::Released, is_logged, "{flags:x} {bytes} {is_silent}");
+        }
     }
 
     #[test]

@@ -83,6 +83,15 @@ impl Takeovers {
         }
     }
 
+    /// Whether this node has taken the flow over, and the endpoint has sent nothing but a reset since then.
+    pub(super) fn is_silent(&self, slot: u32, flow: &Flow) -> bool {
+        let Some(takeover) = self.open.get(&slot) else {
+            return false;
+        };
+        let has_data = takeover.has_reply && !flow.has(flag::RST[FROM_ENDPOINT]);
+        takeover.id == flow.mapping.id && !takeover.is_resumed && !has_data
+    }
+
     pub(super) fn remove(&mut self, slot: u32) {
         self.open.remove(&slot);
     }
