@@ -30,7 +30,7 @@ const MAY_SEE: [(&str, &[&str]); 41] = [
     ("expose", &["resources"]),
     ("https", &["resources", "x509"]),
     ("acme", &["https", "plan", "resources", "state"]),
-    ("import", &["plan", "resources"]),
+    ("import", &["resources"]),
     ("duties", &["plan", "resources", "state"]),
     ("oidc", &["https", "resources"]),
     ("wire", &["expose", "plan", "resources", "state"]),

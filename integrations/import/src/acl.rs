@@ -6,9 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Bound;
+use std::sync::Arc;
 
+use guideway_resources::resource::{
+    Authorization, AuthorizationAction, AuthorizationPrincipal, AuthorizationRule, Cidr,
+};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use serde_json::{Value, json};
 
 /// `0.0.0.0/0` and `::/0`.
 fn roots() -> [IpNet; 2] {
@@ -73,22 +76,36 @@ impl Acl {
         self.0.values().all(|allowed| *allowed)
     }
 
-    /// `spec.authorization` of a ClientTrafficPolicy.
-    pub(crate) fn authorization(&self) -> Value {
+    /// `spec.authorization` of a ClientTrafficPolicy; `None` if all clients are allowed.
+    pub(crate) fn authorization(&self) -> Option<Arc<Authorization>> {
+        if self.allows_all() {
+            return None;
+        }
         let [ipv4, ipv6] = roots().map(|root| self.0.get(&root) == Some(&true));
-        let action = |allowed: bool| if allowed { "Allow" } else { "Deny" };
+        let action = |allowed: bool| match allowed {
+            true => AuthorizationAction::Allow,
+            false => AuthorizationAction::Deny,
+        };
         let mut rules = Vec::new();
         for wanted in [true, false] {
             let listed = self
                 .0
                 .iter()
                 .filter(|(network, allowed)| **allowed == wanted && (network.prefix_len() > 0 || ipv4 != ipv6));
-            let networks: Vec<String> = listed.map(|(network, _)| network.to_string()).collect();
-            if !networks.is_empty() {
-                rules.push(json!({ "action": action(wanted), "principal": { "clientCIDRs": networks } }));
+            let cidr = |network: &IpNet| Cidr::try_from(network.to_string()).expect("an IpNet prints as a CIDR");
+            let client_cidrs = Vec::from_iter(listed.map(|(network, _)| cidr(network)));
+            if !client_cidrs.is_empty() {
+                rules.push(AuthorizationRule {
+                    name: None,
+                    action: action(wanted),
+                    principal: AuthorizationPrincipal { client_cidrs },
+                });
             }
         }
-        json!({ "defaultAction": action(ipv4 && ipv6), "rules": rules })
+        Some(Arc::new(Authorization {
+            default_action: action(ipv4 && ipv6),
+            rules,
+        }))
     }
 
     /// The allowed addresses as disjoint networks.

@@ -1,6 +1,6 @@
 //! Translates the configurations of HAProxy, keepalived, nginx and MetalLB into manifests.
 //!
-//! Each importer parses its format into the intermediate form of `service.rs`, from which `manifests.rs` builds and validates the
+//! Each importer parses its format into the intermediate form of `service.rs`, from which `render.rs` builds and validates the
 //! objects. The translation fails closed: a setting that decides which server gets a client, when a server is down, or who is
 //! admitted is either translated, or leaves its service out. A directive is dropped only if a list names it as one that no client or
 //! server can notice.
@@ -8,15 +8,15 @@
 
 mod acl;
 mod format;
-mod forwarding;
 mod haproxy;
 mod keepalived;
-mod manifests;
+mod manifest;
 mod metallb;
 mod nginx;
 mod openssl;
 mod pem;
 mod probe;
+mod render;
 mod report;
 mod service;
 mod tree;
@@ -24,11 +24,15 @@ mod units;
 
 use std::net::IpAddr;
 
-use serde_json::{Value, json};
+use guideway_resources::resource::Authorization;
+use serde_json::Value;
 
 pub use self::format::Format;
 use self::report::Report;
 use self::service::{Config, Pool};
+
+/// The label of the imported objects; its value is the format.
+pub const LABEL: &str = "guideway.dev/import";
 
 /// The files and environment variables that a configuration refers to.
 pub trait Host {
@@ -70,7 +74,9 @@ pub struct Options<'a> {
     /// A keepalived configuration to import together with the file.
     pub keepalived: Option<File<'a>>,
     /// The ACL of keepalived's virtual servers, in place of the firewall that IPVS was behind.
-    pub acl: Option<Value>,
+    pub acl: Option<Authorization>,
+    /// Whether the routes without a forwarding mode get Auto.
+    pub uses_auto: bool,
 }
 
 /// The result of a translation.
@@ -82,6 +88,8 @@ pub struct Import {
     pub diagnostics: Vec<Diagnostic>,
     /// The services and pools that have no manifests, such as `listen db`.
     pub left_out: Vec<String>,
+    /// Whether [`Options::uses_auto`] makes a difference.
+    pub has_choice_of_mode: bool,
 }
 
 /// A message about one line.
@@ -137,9 +145,16 @@ pub fn import(format: Format, file: File<'_>, options: &Options<'_>, host: &dyn 
             line: 1,
             title: format!("the pool {name}"),
             name: name.to_owned(),
-            spec: json!({ "addresses": options.addresses, "autoAssign": false }),
+            spec: Pool::spec_for(&options.addresses),
         });
     }
-    let objects = manifests::render(&report, &config, &options.addresses);
-    Ok(report.finish(objects))
+    let has_choice_of_mode = config.has_choice_of_mode();
+    if options.uses_auto {
+        config.use_auto();
+    }
+    let objects = render::render(&report, &config, &options.addresses);
+    Ok(Import {
+        has_choice_of_mode: has_choice_of_mode && !objects.is_empty(),
+        ..report.finish(objects)
+    })
 }

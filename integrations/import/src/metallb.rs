@@ -6,6 +6,8 @@ mod placement;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use guideway_resources::meta::LabelSelector;
+use guideway_resources::resource::{Announce, IpAddressPoolSpec};
 use serde_json::{Value, json};
 
 use self::documents::Resource;
@@ -14,7 +16,7 @@ use crate::report::{Problem, Report, Source, is_one_of};
 use crate::service::{Config, Pool};
 
 /// The highest `priority` that an IPAddressPool can have.
-const LAST_PRIORITY: u64 = (1 << 31) - 1;
+const LAST_PRIORITY: u32 = (1 << 31) - 1;
 
 /// The kinds of MetalLB that configure neither pools nor advertisements.
 const OTHER_KINDS: &str = "BFDProfile ConfigurationState MetalLB ServiceBGPStatus ServiceL2Status";
@@ -109,7 +111,7 @@ fn other_fields<'a>(object: &'a Value, known: &'a str) -> impl Iterator<Item = &
         .map(|(name, _)| name.as_str())
 }
 
-fn pool(report: &Report<'_>, pool: &Resource, all: &Advertisements<'_>) -> Result<Value, Problem> {
+fn pool(report: &Report<'_>, pool: &Resource, all: &Advertisements<'_>) -> Result<IpAddressPoolSpec, Problem> {
     let allocation = &pool.spec["serviceAllocation"];
     // A misspelt `autoAssign: false` matters although it is false.
     let fields = pool
@@ -124,32 +126,56 @@ fn pool(report: &Report<'_>, pool: &Resource, all: &Advertisements<'_>) -> Resul
     if let Some(field) = unknown.next() {
         return Err(Problem::access(pool.line, &format!("`{field}`")));
     }
-    let mut spec = json!({ "addresses": addresses::ranges(pool)? });
-    if !pool.spec["autoAssign"].is_null() {
-        spec["autoAssign"] = pool.spec["autoAssign"].clone();
-    }
-    match (
-        items(&allocation["namespaces"]),
-        items(&allocation["namespaceSelectors"]),
-    ) {
-        ([], []) => {}
-        ([], [selector]) => spec["namespaceSelector"] = selector.clone(),
-        (names, []) => {
-            spec["namespaceSelector"]["matchExpressions"] =
-                json!([{ "key": "kubernetes.io/metadata.name", "operator": "In", "values": names }]);
-        }
-        _ => return Err(Problem::access(pool.line, "more than one way of selecting namespaces")),
-    }
+    let mut spec = IpAddressPoolSpec {
+        addresses: addresses::ranges(pool)?,
+        auto_assign: match pool.spec["autoAssign"] {
+            Value::Null | Value::Bool(true) => true,
+            Value::Bool(false) => false,
+            _ => return Err(Problem::new(pool.line, "`autoAssign` must be true or false")),
+        },
+        namespace_selector: namespace_selector(pool.line, allocation)?,
+        ..IpAddressPoolSpec::default()
+    };
     // MetalLB tries the pools with a `serviceAllocation` first: by priority, and then those with none or 0.
     if allocation.is_object() {
-        let priority = allocation["priority"].as_u64().filter(|priority| *priority > 0);
-        spec["priority"] = json!(priority.unwrap_or(LAST_PRIORITY));
+        spec.priority = Some(match allocation["priority"].as_u64() {
+            None | Some(0) => LAST_PRIORITY,
+            Some(priority) => u32::try_from(priority).unwrap_or(u32::MAX),
+        });
     }
     announce(report, pool, all, &mut spec)?;
     Ok(spec)
 }
 
-fn announce(report: &Report<'_>, pool: &Resource, all: &Advertisements<'_>, spec: &mut Value) -> Result<(), Problem> {
+fn namespace_selector(line: usize, allocation: &Value) -> Result<Option<LabelSelector>, Problem> {
+    let selector = match (
+        items(&allocation["namespaces"]),
+        items(&allocation["namespaceSelectors"]),
+    ) {
+        ([], []) => return Ok(None),
+        ([], [selector]) => selector.clone(),
+        (names, []) => {
+            json!({ "matchExpressions": [{ "key": "kubernetes.io/metadata.name", "operator": "In", "values": names }] })
+        }
+        _ => return Err(Problem::access(line, "more than one way of selecting namespaces")),
+    };
+    // Without a misspelt field, the selector would match more namespaces.
+    let expressions = items(&selector["matchExpressions"]).iter();
+    let mut unknown = other_fields(&selector, "matchLabels matchExpressions")
+        .chain(expressions.flat_map(|expression| other_fields(expression, "key operator values")));
+    if let Some(field) = unknown.next() {
+        return Err(Problem::access(line, &format!("`{field}`")));
+    }
+    serde_json::from_value(selector.clone())
+        .map_err(|error| Problem::new(line, format!("its selection of namespaces is invalid: {error}")))
+}
+
+fn announce(
+    report: &Report<'_>,
+    pool: &Resource,
+    all: &Advertisements<'_>,
+    spec: &mut IpAddressPoolSpec,
+) -> Result<(), Problem> {
     let (layer2, bgp) = (
         all.of_pool(pool, "L2Advertisement"),
         all.of_pool(pool, "BGPAdvertisement"),
@@ -163,7 +189,7 @@ fn announce(report: &Report<'_>, pool: &Resource, all: &Advertisements<'_>, spec
                 pool.line,
                 "no advertisement in the input selects this pool, so nothing announces its addresses",
             );
-            spec["announce"] = json!("None");
+            spec.announce = Announce::None;
         }
         (_, []) => {
             if let Some(nodes) = placement::nodes(&layer2)? {
@@ -172,7 +198,7 @@ fn announce(report: &Report<'_>, pool: &Resource, all: &Advertisements<'_>, spec
                     nodes.join(", ")
                 );
                 report.warn(pool.line, message);
-                spec["placement"]["preferredNodes"] = json!(nodes);
+                spec.placement.get_or_insert_default().preferred_nodes = nodes;
             }
             let lists = layer2
                 .iter()
@@ -181,7 +207,7 @@ fn announce(report: &Report<'_>, pool: &Resource, all: &Advertisements<'_>, spec
             interfaces.dedup();
             // With several, each node uses the one whose subnet contains the address.
             if let ([interface], false) = (&interfaces[..], lists.clone().any(<[Value]>::is_empty)) {
-                spec["interface"] = (*interface).clone();
+                spec.interface = Some(text(interface));
             } else if !interfaces.is_empty() {
                 report.warn(
                     pool.line,
@@ -190,8 +216,8 @@ fn announce(report: &Report<'_>, pool: &Resource, all: &Advertisements<'_>, spec
             }
         }
         ([], _) => {
-            spec["announce"] = json!("BGP");
-            spec["withdrawWhenDown"] = json!(true);
+            spec.announce = Announce::Bgp;
+            spec.withdraw_when_down = true;
         }
         _ => {
             return Err(Problem::new(

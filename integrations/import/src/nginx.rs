@@ -10,6 +10,8 @@ mod upstream;
 
 use std::collections::BTreeSet;
 
+use guideway_resources::resource::GatewayDuration;
+
 use crate::report::{Problem, Report, Source, is_one_of};
 use crate::service::Config;
 use crate::tree::{self, Node};
@@ -141,7 +143,7 @@ impl<'a> Scope<'a> {
     }
 
     /// The time that a directive sets, as a duration of at most `max_ms`.
-    fn duration(&self, name: &str, default: &str, max_ms: u64) -> Result<String, Problem> {
+    fn duration(&self, name: &str, default: &str, max_ms: u64) -> Result<GatewayDuration, Problem> {
         let (line, text) = self
             .last(name)
             .map_or((self.server.line, default), |found| (found.line, found.value()));

@@ -1,7 +1,6 @@
 //! OpenSSL's lists of ciphers and curves, evaluated for those that Guideway has. The syntax is that of openssl-ciphers(1).
 
-use guideway_plan::resource::{ClientTls, TlsVersion};
-use serde_json::{Value, json};
+use guideway_resources::resource::{ClientTls, TlsVersion};
 
 use crate::report::{Problem, Report, is_one_of};
 
@@ -38,7 +37,7 @@ pub(crate) struct Choices<'a> {
 
 impl Choices<'_> {
     /// The fields of a ClientTrafficPolicy's `tls`.
-    pub(crate) fn for_clients(&self, report: &Report<'_>) -> Result<Value, Problem> {
+    pub(crate) fn for_clients(&self, report: &Report<'_>) -> Result<ClientTls, Problem> {
         let message = "clients need TLS 1.2 or later, with ECDHE and either AES-GCM or ChaCha20";
         report.warn_once(self.line, message);
         self.fields()
@@ -46,7 +45,7 @@ impl Choices<'_> {
 
     /// Guideway offers endpoints all that it has.
     pub(crate) fn check_for_endpoints(&self) -> Result<(), Problem> {
-        if self.fields()?.is_null() {
+        if self.fields()? == ClientTls::default() {
             return Ok(());
         }
         Err(Problem::access(
@@ -55,17 +54,16 @@ impl Choices<'_> {
         ))
     }
 
-    fn fields(&self) -> Result<Value, Problem> {
+    fn fields(&self) -> Result<ClientTls, Problem> {
         let nothing =
             |what: &str| Problem::new(self.line, format!("Guideway has none of the allowed {what}; {REMEDY}"));
-        let mut fields = Value::Null;
+        let mut fields = ClientTls::default();
         match (self.has_tls_12, self.has_tls_13) {
             (true, true) => {}
-            (true, false) => fields["maxVersion"] = json!(TlsVersion::Tls12),
-            (false, true) => fields["minVersion"] = json!(TlsVersion::Tls13),
+            (true, false) => fields.max_version = Some(TlsVersion::Tls12),
+            (false, true) => fields.min_version = Some(TlsVersion::Tls13),
             (false, false) => return Err(nothing("TLS versions")),
         }
-        let mut ciphers = Vec::new();
         for (version, list) in [
             (TlsVersion::Tls12, self.ciphers.filter(|_| self.has_tls_12)),
             (TlsVersion::Tls13, self.suites.filter(|_| self.has_tls_13)),
@@ -76,26 +74,20 @@ impl Choices<'_> {
             if allowed.is_empty() {
                 return Err(nothing("ciphers"));
             }
-            ciphers.extend(allowed.into_iter().filter(|_| !refused.is_empty()));
-        }
-        if !ciphers.is_empty() {
-            fields["ciphers"] = json!(ciphers);
+            if !refused.is_empty() {
+                fields.ciphers.extend(allowed.into_iter().map(str::to_owned));
+            }
         }
         if let Some(list) = self.curves.filter(|list| *list != "auto").map(str::to_ascii_lowercase) {
             let is_listed = |names: &str| {
                 list.split([':', '/'])
                     .any(|name| is_one_of(name.trim_start_matches(['?', '*']), names))
             };
-            let curves = Vec::from_iter(
-                CURVES
-                    .iter()
-                    .filter(|(_, names)| is_listed(names))
-                    .map(|(name, _)| name),
-            );
-            if curves.is_empty() {
+            let curves = CURVES.into_iter().filter(|(_, names)| is_listed(names));
+            fields.ecdh_curves = curves.map(|(name, _)| name.to_owned()).collect();
+            if fields.ecdh_curves.is_empty() {
                 return Err(nothing("curves"));
             }
-            fields["ecdhCurves"] = json!(curves);
         }
         Ok(fields)
     }

@@ -1,7 +1,9 @@
 //! Secrets and ConfigMaps from the PEM files that a configuration names.
 
-use serde_json::{Value, json};
+use guideway_resources::resource::{BackendTlsValidation, LocalObjectReference, ReferentReference};
+use serde_json::json;
 
+use crate::manifest::Manifest;
 use crate::report::{Problem, Report};
 
 /// Adds the Secret for a certificate chain, and returns its name. The private key is in the first of `key_paths` that has one.
@@ -10,17 +12,15 @@ pub(crate) fn secret(
     line: usize,
     path: &str,
     key_paths: &[&str],
-    objects: &mut Vec<Value>,
+    objects: &mut Vec<Manifest>,
 ) -> Result<String, Problem> {
     let chain = read(report, line, path, "CERTIFICATE")?;
     let keys = key_paths.iter().map(|path| read(report, line, path, "PRIVATE KEY"));
     let key = keys.reduce(|first, next| first.or_else(|missing| next.map_err(|_| missing)));
     let key = key.unwrap_or_else(|| Err(Problem::new(line, format!("{path} needs a private key"))))?;
     let name = report.name("Secret", path, stem(path));
-    objects.push(json!({
-        "apiVersion": "v1", "kind": "Secret", "metadata": { "name": name },
-        "type": "kubernetes.io/tls", "stringData": { "tls.crt": chain, "tls.key": key },
-    }));
+    let data = json!({ "tls.crt": chain, "tls.key": key });
+    objects.push(Manifest::secret(&name, "kubernetes.io/tls", data));
     report.warn_once(
         line,
         format!("the Secret {name} has the private key of {path}; protect the output"),
@@ -34,8 +34,8 @@ pub(crate) fn config_map(
     line: usize,
     path: &str,
     key: &str,
-    objects: &mut Vec<Value>,
-) -> Result<Value, Problem> {
+    objects: &mut Vec<Manifest>,
+) -> Result<ReferentReference, Problem> {
     let pem = read(
         report,
         line,
@@ -43,9 +43,24 @@ pub(crate) fn config_map(
         if key == "ca.crl" { "X509 CRL" } else { "CERTIFICATE" },
     )?;
     let name = report.name("ConfigMap", &format!("{key} {path}"), stem(path));
-    objects
-        .push(json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": name }, "data": { key: pem } }));
-    Ok(json!({ "group": "", "kind": "ConfigMap", "name": name }))
+    objects.push(Manifest::config_map(&name, json!({ key: pem })));
+    Ok(ReferentReference {
+        group: String::new(),
+        kind: "ConfigMap".to_owned(),
+        name,
+        namespace: None,
+    })
+}
+
+/// Verifies an endpoint's certificate against the CA certificates of a ConfigMap, or else against those of the system.
+pub(crate) fn validation(hostname: &str, authority: Option<ReferentReference>) -> BackendTlsValidation {
+    let local = |ReferentReference { group, kind, name, .. }| LocalObjectReference { group, kind, name };
+    BackendTlsValidation {
+        hostname: hostname.to_ascii_lowercase(),
+        well_known_ca_certificates: authority.is_none().then(|| "System".to_owned()),
+        ca_certificate_refs: authority.into_iter().map(local).collect(),
+        subject_alt_names: Vec::new(),
+    }
 }
 
 pub(crate) fn read(report: &Report<'_>, line: usize, path: &str, label: &str) -> Result<String, Problem> {

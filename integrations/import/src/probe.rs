@@ -1,44 +1,91 @@
 //! Parts of health checks that several importers build.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use serde_json::{Value, json};
+use guideway_resources::resource::{
+    ActiveHealthCheck, ActiveHealthCheckType, Blob, HealthCheckData, HealthCheckMatch, HealthCheckStep,
+    HttpActiveHealthCheck, HttpStatusRange, TcpActiveHealthCheck,
+};
 
-/// Bytes to send or to expect.
-pub(crate) fn data(bytes: &[u8]) -> Value {
-    if bytes
-        .iter()
-        .all(|byte| byte.is_ascii_graphic() || b" \r\n".contains(byte))
-    {
-        json!({ "text": String::from_utf8_lossy(bytes) })
-    } else {
-        json!({ "binary": STANDARD.encode(bytes) })
+pub(crate) fn of_type(check_type: ActiveHealthCheckType) -> ActiveHealthCheck {
+    ActiveHealthCheck {
+        check_type,
+        ..ActiveHealthCheck::default()
+    }
+}
+
+pub(crate) fn of_steps(steps: Vec<HealthCheckStep>) -> ActiveHealthCheck {
+    let mut check = of_type(ActiveHealthCheckType::TCP);
+    if !steps.is_empty() {
+        check.tcp = Some(TcpActiveHealthCheck {
+            steps,
+            ..TcpActiveHealthCheck::default()
+        });
+    }
+    check
+}
+
+/// Bytes to send, as text if they are printable.
+pub(crate) fn data(bytes: &[u8]) -> HealthCheckData {
+    let is_printable = (bytes.iter()).all(|byte| byte.is_ascii_graphic() || b" \r\n".contains(byte));
+    HealthCheckData {
+        text: is_printable.then(|| String::from_utf8_lossy(bytes).into_owned()),
+        binary: (!is_printable).then(|| Blob(bytes.to_vec())),
+        secret_key_ref: None,
+    }
+}
+
+pub(crate) fn literal(bytes: &[u8]) -> HealthCheckMatch {
+    let HealthCheckData { text, binary, .. } = data(bytes);
+    HealthCheckMatch {
+        text,
+        binary,
+        ..HealthCheckMatch::default()
+    }
+}
+
+pub(crate) fn regex(pattern: &str) -> HealthCheckMatch {
+    HealthCheckMatch {
+        regex: Some(pattern.to_owned()),
+        ..HealthCheckMatch::default()
+    }
+}
+
+pub(crate) fn send(data: HealthCheckData) -> HealthCheckStep {
+    HealthCheckStep {
+        send: Some(data),
+        ..HealthCheckStep::default()
+    }
+}
+
+pub(crate) fn expect(matcher: HealthCheckMatch) -> HealthCheckStep {
+    HealthCheckStep {
+        expect: Some(matcher),
+        ..HealthCheckStep::default()
     }
 }
 
 /// The steps of an SMTP check that greets with this command.
-pub(crate) fn smtp_steps(hello: &str) -> Vec<Value> {
-    let positive = json!({ "expect": { "regex": "(?m)^2[0-9][0-9][ \\r]" } });
-    let send = |command: &str| json!({ "send": { "text": format!("{command}\r\n") } });
-    vec![positive.clone(), send(hello), positive.clone(), send("QUIT"), positive]
+pub(crate) fn smtp_steps(hello: &str) -> Vec<HealthCheckStep> {
+    let positive = || expect(regex("(?m)^2[0-9][0-9][ \\r]"));
+    let command = |command: &str| send(data(format!("{command}\r\n").as_bytes()));
+    vec![positive(), command(hello), positive(), command("QUIT"), positive()]
 }
 
 /// Sets the statuses that pass an HTTP check. Returns false if none does.
-pub(crate) fn set_statuses(http: &mut Value, passes: impl Fn(u16) -> bool) -> bool {
-    let mut ranges: Vec<(u16, u16)> = Vec::new();
+pub(crate) fn set_statuses(http: &mut HttpActiveHealthCheck, passes: impl Fn(u16) -> bool) -> bool {
+    let mut ranges: Vec<HttpStatusRange> = Vec::new();
     for status in (100..600).filter(|status| passes(*status)) {
         match ranges.last_mut() {
-            Some((_, max)) if *max + 1 == status => *max = status,
-            _ => ranges.push((status, status)),
+            Some(range) if range.max + 1 == status => range.max = status,
+            _ => ranges.push(HttpStatusRange {
+                min: status,
+                max: status,
+            }),
         }
     }
-    if ranges.iter().all(|(min, max)| min == max) {
-        http["expectedStatuses"] = ranges.iter().map(|(status, _)| json!(status)).collect();
+    if ranges.iter().all(|range| range.min == range.max) {
+        http.expected_statuses = ranges.iter().map(|range| range.min).collect();
     } else {
-        http["expectedStatusRanges"] = ranges
-            .iter()
-            .map(|(min, max)| json!({ "min": min, "max": max }))
-            .collect();
+        http.expected_status_ranges.clone_from(&ranges);
     }
     !ranges.is_empty()
 }

@@ -239,6 +239,7 @@ impl<'a> Report<'a> {
             objects,
             diagnostics: diagnostics.collect(),
             left_out: self.left_out.take(),
+            ..Import::default()
         }
     }
 
@@ -276,11 +277,4 @@ pub(crate) fn decode(bytes: &[u8]) -> String {
 /// Whether a space-separated list contains the word.
 pub(crate) fn is_one_of(word: &str, list: &str) -> bool {
     list.split(' ').any(|listed| listed == word)
-}
-
-/// Copies the top-level fields of `fields`, if it has any.
-pub(crate) fn merge(target: &mut Value, fields: &Value) {
-    for (name, value) in fields.as_object().into_iter().flatten() {
-        target[name.as_str()] = value.clone();
-    }
 }

@@ -1,18 +1,23 @@
-//! The intermediate form: what every importer produces, and `manifests.rs` turns into objects.
-//!
-//! It types the structure: addresses, listeners, routes and endpoints. Settings are fields of the manifests in JSON, which the
-//! model validates.
+//! The intermediate form: what every importer produces, and `render.rs` turns into manifests.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-use guideway_plan::resource::PortRange;
-use serde_json::{Value, json};
+use guideway_resources::resource::{
+    AffinityType, Authorization, BackendAffinity, BackendEndpoint, BackendLoadBalancer, BackendProxyProtocol,
+    BackendProxyUdp, BackendProxyVersion, BackendSpec, BackendTlsValidation, BackendTrafficPolicySpec,
+    ClientIpAffinity, ClientTrafficPolicySpec, EndpointHealthCheck, EndpointQuorum, ForwardingMode, HealthCheck,
+    HealthCheckOverrides, IpAddressPoolSpec, LoadBalancerType, PerEndpointCircuitBreaker, PortRange, PreferredFamily,
+    SrvEndpoint, SrvPriority, StandbyMode,
+};
 
 use crate::Format;
-use crate::report::{Problem, merge};
+use crate::manifest::Manifest;
+use crate::report::Problem;
 
+/// The highest limit that a policy can have, which stands for none.
+pub(crate) const UNLIMITED: u32 = i32::MAX.unsigned_abs();
 /// Maximum parents of a route. A service whose port range needs more listeners is left out.
 const MAX_LISTENERS: usize = 32;
 /// The server name whose route takes the clients of an SNI router that do not start with TLS. No host has it (RFC 6761).
@@ -25,7 +30,7 @@ pub(crate) struct Config {
     /// The addresses that VRRP moves, and their lines.
     pub(crate) floating: BTreeMap<IpAddr, usize>,
     /// `spec.authorization` for keepalived's virtual servers.
-    pub(crate) virtual_server_acl: Option<Value>,
+    pub(crate) virtual_server_acl: Option<Authorization>,
 }
 
 pub(crate) struct Pool {
@@ -34,8 +39,7 @@ pub(crate) struct Pool {
     /// Its name in messages.
     pub(crate) title: String,
     pub(crate) name: String,
-    /// `spec` of an IPAddressPool.
-    pub(crate) spec: Value,
+    pub(crate) spec: IpAddressPoolSpec,
 }
 
 /// The unit that is imported or left out.
@@ -59,12 +63,11 @@ pub(crate) struct Listener {
     pub(crate) protocol: Protocol,
     /// Empty for all names.
     pub(crate) hostname: String,
-    /// Fields of its ClientTrafficPolicy.
-    pub(crate) policy: Value,
+    pub(crate) policy: ClientTrafficPolicySpec,
     /// The key in `Service::backends` for each hostname. The empty name stands for all others.
     pub(crate) routes: BTreeMap<String, String>,
     /// The Secrets and ConfigMaps that it refers to.
-    pub(crate) objects: Vec<Value>,
+    pub(crate) objects: Vec<Manifest>,
 }
 
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -73,8 +76,8 @@ pub(crate) enum Protocol {
     Tcp,
     Udp,
     Passthrough,
-    /// With its `certificateRefs`.
-    Terminate(Vec<Value>),
+    /// With the names of its certificates' Secrets.
+    Terminate(Vec<String>),
 }
 
 #[derive(Clone, Default)]
@@ -83,18 +86,17 @@ pub(crate) struct Backend {
     pub(crate) line: usize,
     pub(crate) name: String,
     pub(crate) endpoints: Vec<Endpoint>,
-    /// Fields of the Backend, beside its endpoints.
-    pub(crate) spec: Value,
-    /// Fields of a route's BackendTrafficPolicy.
-    pub(crate) policy: Value,
+    /// Its `endpoints` are empty.
+    pub(crate) spec: BackendSpec,
+    /// The policy of each route to it.
+    pub(crate) policy: BackendTrafficPolicySpec,
     /// Listeners whose backends name the same table share their client-IP affinity.
     pub(crate) affinity_table: Option<String>,
     /// The backends whose health elects an endpoint.
     pub(crate) voters: Vec<Backend>,
-    /// `spec.validation` of a BackendTLSPolicy.
-    pub(crate) tls: Option<Value>,
+    pub(crate) tls: Option<BackendTlsValidation>,
     /// The Secrets and ConfigMaps that it refers to.
-    pub(crate) objects: Vec<Value>,
+    pub(crate) objects: Vec<Manifest>,
 }
 
 #[derive(Clone, PartialEq, Eq)]
@@ -104,12 +106,12 @@ pub(crate) struct Endpoint {
     pub(crate) port: Port,
     pub(crate) weight: u32,
     pub(crate) is_backup: bool,
-    /// `healthCheck` of the endpoint, or null.
-    pub(crate) check: Value,
+    pub(crate) check: EndpointHealthCheck,
     /// The index in `Backend::voters`, and how many of those must be up to elect it.
     pub(crate) quorum: Option<(usize, u32)>,
-    /// Further fields of the endpoint, or null.
-    pub(crate) fields: Value,
+    pub(crate) server: Option<String>,
+    pub(crate) max_connections: Option<u32>,
+    pub(crate) preferred_family: Option<PreferredFamily>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -119,6 +121,41 @@ pub(crate) enum Port {
     Offset(i32),
     /// From SRV records.
     Srv,
+}
+
+impl Config {
+    /// Whether a route has no forwarding mode, or a pool comes without routes.
+    pub(crate) fn has_choice_of_mode(&self) -> bool {
+        let mut backends = self.services.iter().flat_map(|service| service.backends.values());
+        self.services.is_empty() || backends.any(|backend| backend.policy.forwarding.mode == ForwardingMode::Proxy)
+    }
+
+    /// Makes Auto the mode of the routes that have none: as the default of the pools, or without pools in each route's policy.
+    pub(crate) fn use_auto(&mut self) {
+        for pool in &mut self.pools {
+            pool.spec.default_forwarding_mode = ForwardingMode::Auto;
+        }
+        for backend in self
+            .services
+            .iter_mut()
+            .flat_map(|service| service.backends.values_mut())
+        {
+            if self.pools.is_empty() && backend.policy.forwarding.mode == ForwardingMode::Proxy {
+                backend.policy.forwarding.mode = ForwardingMode::Auto;
+            }
+        }
+    }
+}
+
+impl Pool {
+    /// A pool of single addresses, which a Gateway gets only if it names them.
+    pub(crate) fn spec_for<'a>(addresses: impl IntoIterator<Item = &'a IpAddr>) -> IpAddressPoolSpec {
+        IpAddressPoolSpec {
+            addresses: addresses.into_iter().copied().map(Into::into).collect(),
+            auto_assign: false,
+            ..IpAddressPoolSpec::default()
+        }
+    }
 }
 
 impl Endpoint {
@@ -136,35 +173,42 @@ impl Endpoint {
             port,
             weight: 1,
             is_backup: false,
-            check: Value::Null,
+            check: EndpointHealthCheck::default(),
             quorum: None,
-            fields: Value::Null,
+            server: None,
+            max_connections: None,
+            preferred_family: None,
         })
     }
 
     /// The entry of `spec.endpoints` without its weight, for clients that dial this port.
-    fn entry(&self, dialed: u16, voters: &[String]) -> Value {
-        let key = if self.host.parse::<IpAddr>().is_ok() {
-            "ip"
-        } else {
-            "hostname"
-        };
-        let mut entry = match self.port {
-            Port::Fixed(port) => json!({ key: self.host, "port": port }),
-            Port::Offset(offset) => json!({ key: self.host, "port": i32::from(dialed) + offset }),
-            Port::Srv => json!({ "srv": { "name": self.host, "priority": "Ignore" } }),
-        };
-        if self.is_backup {
-            entry["backup"] = json!(true);
+    fn entry(&self, dialed: u16, voters: &[String]) -> BackendEndpoint {
+        let mut entry = BackendEndpoint::new(&self.host, 0);
+        match self.port {
+            Port::Fixed(port) => entry.port = port,
+            // Validation refuses the port 0.
+            Port::Offset(offset) => entry.port = u16::try_from(i32::from(dialed) + offset).unwrap_or(0),
+            Port::Srv => {
+                entry.srv = entry.hostname.take().map(|name| SrvEndpoint {
+                    name,
+                    priority: SrvPriority::Ignore,
+                });
+            }
         }
-        if !self.check.is_null() {
-            entry["healthCheck"] = self.check.clone();
+        let quorum = self.quorum.map(|(index, min_up)| EndpointQuorum {
+            backend: voters.get(index).cloned().unwrap_or_default(),
+            min_up: u16::try_from(min_up).unwrap_or(u16::MAX),
+        });
+        BackendEndpoint {
+            weight: 0,
+            server: self.server.clone(),
+            backup: self.is_backup,
+            health_check: (self.check != EndpointHealthCheck::default()).then(|| self.check.clone()),
+            quorum,
+            max_connections: self.max_connections,
+            preferred_family: self.preferred_family,
+            ..entry
         }
-        if let Some((index, min_up)) = self.quorum {
-            entry["quorum"] = json!({ "backend": voters.get(index), "minUp": min_up });
-        }
-        merge(&mut entry, &self.fields);
-        entry
     }
 
     pub(crate) fn is_hostname(&self) -> bool {
@@ -189,47 +233,62 @@ impl Backend {
 
     /// `spec.endpoints`. Servers with one address become one endpoint with the sum of their weights. `voters` are the object names
     /// of [`Backend::voters`].
-    pub(crate) fn endpoints_for(&self, dialed: u16, voters: &[String]) -> Vec<Value> {
-        let (mut weighted, mut positions) = (Vec::<(Value, u32)>::new(), BTreeMap::new());
+    pub(crate) fn endpoints_for(&self, dialed: u16, voters: &[String]) -> Vec<BackendEndpoint> {
+        let (mut entries, mut positions) = (Vec::new(), BTreeMap::new());
         for endpoint in &self.endpoints {
             let entry = endpoint.entry(dialed, voters);
-            let index = *positions.entry(entry.to_string()).or_insert_with(|| {
-                weighted.push((entry, 0));
-                weighted.len() - 1
+            let index = *positions.entry(format!("{entry:?}")).or_insert_with(|| {
+                entries.push(entry);
+                entries.len() - 1
             });
-            weighted[index].1 = weighted[index].1.saturating_add(endpoint.weight);
+            entries[index].weight = entries[index].weight.saturating_add(endpoint.weight);
         }
-        let with_weight = |(mut entry, weight): (Value, u32)| {
-            if weight != 1 {
-                entry["weight"] = json!(weight);
-            }
-            entry
-        };
-        weighted.into_iter().map(with_weight).collect()
+        entries
     }
 
     /// Whether the endpoints of both can be in one Backend, as far as PROXY protocol, TLS and limits go.
     pub(crate) fn is_alike(&self, other: &Backend) -> bool {
-        let fields = ["proxyProtocol", "circuitBreaker"];
-        self.tls == other.tls && fields.iter().all(|field| self.policy[field] == other.policy[field])
+        self.tls == other.tls
+            && self.policy.proxy_protocol == other.policy.proxy_protocol
+            && self.policy.circuit_breaker == other.policy.circuit_breaker
+    }
+
+    pub(crate) fn has_active_check(&self) -> bool {
+        (self.spec.health_check.as_ref()).is_some_and(|check| check.active.is_some())
     }
 
     /// Sets the connection limit of each endpoint; 0 is none. Returns whether any has one.
     pub(crate) fn set_limits(&mut self, limits: &[u32]) -> bool {
-        match limits {
+        let shared = match limits {
             _ if limits.iter().all(|limit| *limit == 0) => return false,
-            [first, others @ ..] if others.iter().all(|other| other == first) => {
-                self.policy["circuitBreaker"]["perEndpoint"]["maxConnections"] = json!(first);
-            }
+            [first, others @ ..] if others.iter().all(|other| other == first) => *first,
             _ => {
-                // The policy's queue needs a limit of its own.
-                self.policy["circuitBreaker"]["perEndpoint"]["maxConnections"] = json!(i32::MAX);
-                for (endpoint, limit) in self.endpoints.iter_mut().zip(limits).filter(|(_, limit)| **limit > 0) {
-                    endpoint.fields["maxConnections"] = json!(limit);
+                for (endpoint, limit) in self.endpoints.iter_mut().zip(limits) {
+                    endpoint.max_connections = (*limit > 0).then_some(*limit);
                 }
+                // The policy's queue needs a limit of its own.
+                UNLIMITED
             }
-        }
+        };
+        self.policy.circuit_breaker.get_or_insert_default().per_endpoint = Some(PerEndpointCircuitBreaker {
+            max_connections: Some(shared),
+        });
         true
+    }
+
+    pub(crate) fn set_algorithm(&mut self, algorithm: LoadBalancerType) {
+        self.policy.load_balancer = Some(BackendLoadBalancer {
+            load_balancer_type: algorithm,
+            ..BackendLoadBalancer::default()
+        });
+    }
+
+    pub(crate) fn set_proxy_protocol(&mut self, version: BackendProxyVersion) {
+        self.policy.proxy_protocol = Some(BackendProxyProtocol {
+            version,
+            udp: BackendProxyUdp::default(),
+            checksum: false,
+        });
     }
 
     /// Sends all clients to the first endpoint that is up.
@@ -238,36 +297,47 @@ impl Backend {
         for (index, endpoint) in self.endpoints.iter_mut().enumerate() {
             endpoint.is_backup = index > 0;
         }
-        self.spec["standby"]["mode"] = json!("First");
+        self.spec.standby.mode = StandbyMode::First;
     }
 
-    /// Keeps each client address on one endpoint.
-    pub(crate) fn set_affinity(&mut self) {
-        self.policy["affinity"] = json!({ "type": "ClientIP", "clientIP": { "ipv6PrefixLength": 128 } });
+    /// Keeps each client address on one endpoint. Returns the settings of that.
+    pub(crate) fn set_affinity(&mut self) -> &mut ClientIpAffinity {
+        let affinity = self.policy.affinity.insert(BackendAffinity {
+            affinity_type: AffinityType::ClientIP,
+            ..BackendAffinity::default()
+        });
+        affinity.client_ip.insert(ClientIpAffinity {
+            ipv6_prefix_length: 128,
+            ..ClientIpAffinity::default()
+        })
     }
 
     /// Sets the health check, and moves a probe port or address that all checked endpoints share into it.
-    pub(crate) fn set_check(&mut self, check: &Value) {
-        merge(&mut self.spec["healthCheck"], check);
-        for field in ["port", "ip"] {
-            let mut checked = self
-                .endpoints
-                .iter()
-                .filter(|endpoint| endpoint.check["disabled"].is_null());
-            let shared = checked.next().map_or(Value::Null, |first| first.check[field].clone());
-            if shared.is_null() || checked.any(|endpoint| endpoint.check[field] != shared) {
-                continue;
-            }
-            self.spec["healthCheck"]["active"]["overrides"][field] = shared;
-            for endpoint in &mut self.endpoints {
-                if let Some(fields) = endpoint.check.as_object_mut() {
-                    fields.remove(field);
-                    if fields.is_empty() {
-                        endpoint.check = Value::Null;
-                    }
-                }
-            }
+    pub(crate) fn set_check(&mut self, mut check: HealthCheck) {
+        let overrides = HealthCheckOverrides {
+            port: self.take_shared(|check| &mut check.port),
+            ip: self.take_shared(|check| &mut check.ip),
+        };
+        if let Some(active) = &mut check.active
+            && overrides != HealthCheckOverrides::default()
+        {
+            active.overrides = Some(overrides);
         }
+        self.spec.health_check = Some(check);
+    }
+
+    /// Removes a setting from the checked endpoints if all have the same.
+    fn take_shared<T: Copy + PartialEq>(&mut self, field: fn(&mut EndpointHealthCheck) -> &mut Option<T>) -> Option<T> {
+        let checked = self.endpoints.iter_mut().filter(|endpoint| !endpoint.check.disabled);
+        let settings = Vec::from_iter(checked.map(|endpoint| field(&mut endpoint.check)));
+        let shared = **settings.first()?;
+        if settings.iter().any(|own| **own != shared) {
+            return None;
+        }
+        for own in settings {
+            *own = None;
+        }
+        shared
     }
 }
 

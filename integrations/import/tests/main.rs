@@ -7,8 +7,8 @@ mod strictness;
 use std::io;
 
 use guideway_import::{File, Format, Host, Import, Options, SyntaxError};
-use guideway_plan::object::FieldValidation;
-use guideway_plan::{Kind, Object};
+use guideway_resources::object::FieldValidation;
+use guideway_resources::{Kind, Object};
 use serde_json::Value;
 
 const CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";

@@ -10,13 +10,13 @@ const NGINX: &str = include_str!("../../../chaos-tests/fuzz/corpus/nginx_config/
 const METALLB: &str = include_str!("../../../chaos-tests/fuzz/corpus/metallb_config/pools");
 
 fn import(format: Format, bytes: &[u8]) -> Import {
-    let acl = (format == Format::Keepalived).then(|| json!({"defaultAction": "Allow"}));
+    let acl = (format == Format::Keepalived).then(|| json!({"defaultAction": "Allow", "rules": [{"action": "Deny", "principal": {"clientCIDRs": ["192.0.2.0/24"]}}]}));
     import_with(format, bytes, acl)
 }
 
 fn import_with(format: Format, bytes: &[u8], acl: Option<Value>) -> Import {
     let options = Options {
-        acl,
+        acl: acl.map(|acl| serde_json::from_value(acl).expect("an ACL")),
         ..Options::default()
     };
     guideway_import::import(format, File { name: "a", bytes }, &options, &Files).expect("valid syntax")
@@ -108,7 +108,7 @@ fn pools_follow_their_advertisements() {
     let found = spec(&import(Format::Metallb, METALLB.as_bytes()), "IPAddressPool", "lan");
     assert_eq!(
         found,
-        json!({"addresses": ["192.0.2.1-192.0.2.254"], "interface": "eth1"})
+        json!({"addresses": ["192.0.2.1-192.0.2.254"], "announce": "Layer2", "purpose": "Listener", "autoAssign": true, "interface": "eth1"})
     );
 }
 
@@ -259,7 +259,7 @@ fn virtual_server_defaults_to_udp_wlc_and_nat() {
 #[test]
 fn nat_preserves_the_client_through_the_inner_address() {
     let inner = "vrrp_instance inner {\nvirtual_ipaddress {\n10.1.0.1/16\n}\n}\n";
-    for (server, purpose) in [("10.1.2.3", json!("Source")), ("192.0.2.21", json!(null))] {
+    for (server, purpose) in [("10.1.2.3", json!("Source")), ("192.0.2.21", json!("Listener"))] {
         let text = KEEPALIVED.replace("DR", "NAT").replace("192.0.2.21", server) + inner;
         let import = import(Format::Keepalived, text.as_bytes());
         assert_eq!(
@@ -267,7 +267,7 @@ fn nat_preserves_the_client_through_the_inner_address() {
             json!({"mode": "Auto", "preserveClientAddress": true})
         );
         assert_eq!(spec(&import, "IPAddressPool", "inner")["purpose"], purpose, "{server}");
-        assert!(spec(&import, "IPAddressPool", "vi-1")["purpose"].is_null());
+        assert_eq!(spec(&import, "IPAddressPool", "vi-1")["purpose"], "Listener");
     }
 }
 
@@ -318,7 +318,7 @@ fn max_conns_overflows_to_the_backup() {
         .replace("backup", "backup max_conns=2");
     assert_eq!(
         spec(&import(Format::Nginx, text.as_bytes()), "Backend", "shop")["standby"],
-        json!({"overflow": true})
+        json!({"mode": "All", "failback": "Keep", "overflow": true})
     );
 }
 
@@ -365,7 +365,8 @@ fn virtual_servers_stay_behind_the_firewall_or_get_an_acl() {
     assert_eq!((refused.left_out.len(), refused.objects.len()), (1, 0));
     assert!(refused.diagnostics.iter().any(|line| line.message.contains("--allow")));
 
-    let acl = json!({"rules": [{"action": "Allow", "principal": {"clientCIDRs": ["10.0.0.0/8"]}}]});
+    let acl =
+        json!({"defaultAction": "Deny", "rules": [{"action": "Allow", "principal": {"clientCIDRs": ["10.0.0.0/8"]}}]});
     let allowed = import_with(Format::Keepalived, direct.as_bytes(), Some(acl.clone()));
     assert_eq!(mode(&allowed), "DirectReturn");
     assert!(
@@ -374,4 +375,43 @@ fn virtual_servers_stay_behind_the_firewall_or_get_an_acl() {
             .iter()
             .any(|object| object["spec"]["authorization"] == acl)
     );
+}
+
+#[test]
+fn auto_becomes_the_default_of_pools_and_without_pools_the_mode_of_routes() {
+    let direct = KEEPALIVED.replace("NAT", "DR");
+    for (format, text, has_choice, modes) in [
+        (Format::Metallb, METALLB, true, vec!["pool Auto"]),
+        (Format::Nginx, NGINX, true, vec!["route Auto"]),
+        (
+            Format::Keepalived,
+            &direct,
+            false,
+            vec!["pool Auto", "route DirectReturn"],
+        ),
+    ] {
+        let options = Options {
+            acl: guideway_resources::resource::Authorization::allowing(&["any".to_owned()]).ok(),
+            uses_auto: true,
+            ..Options::default()
+        };
+        let bytes = text.as_bytes();
+        let import =
+            guideway_import::import(format, File { name: "a", bytes }, &options, &Files).expect("valid syntax");
+        let mode = |object: &Value| match object["kind"].as_str()? {
+            "IPAddressPool" => Some(format!(
+                "pool {}",
+                object["spec"]["defaultForwardingMode"].as_str().unwrap_or("none")
+            )),
+            "BackendTrafficPolicy" => Some(format!(
+                "route {}",
+                object["spec"]["forwarding"]["mode"].as_str().unwrap_or("none")
+            )),
+            _ => None,
+        };
+        let mut found = Vec::from_iter(import.objects.iter().filter_map(mode));
+        found.dedup();
+        assert_eq!(found, modes, "{format}");
+        assert_eq!(import.has_choice_of_mode, has_choice, "{format}");
+    }
 }

@@ -35,17 +35,8 @@ pub(crate) fn canonical(text: &str) -> Option<String> {
     if format::matches(format::DURATION, text) {
         return Some(text.to_owned());
     }
-    let ms = parse(text)?.as_millis();
-    let parts = [
-        (ms / 3_600_000, "h"),
-        (ms / 60_000 % 60, "m"),
-        (ms / 1000 % 60, "s"),
-        (ms % 1000, "ms"),
-    ];
-    let parts = parts
-        .iter()
-        .filter(|(count, unit)| *count > 0 || (ms == 0 && *unit == "s"));
-    let text: String = parts.map(|(count, unit)| format!("{count}{unit}")).collect();
+    let ms = u64::try_from(parse(text)?.as_millis()).ok()?;
+    let text = String::from(GatewayDuration::from_millis(ms));
     format::matches(format::DURATION, &text).then_some(text)
 }
 

@@ -8,6 +8,7 @@ use clap::{Args, Subcommand};
 use guideway_import::{Diagnostic, File, Format, Host, Options, SyntaxError};
 use guideway_resources::resource::Authorization;
 use guideway_system::text::terminal;
+use guideway_wire::object_head::ObjectHead;
 
 use super::exit::Failure;
 use super::manifest::{self, YamlError};
@@ -123,13 +124,13 @@ fn alone(file: PathBuf, keepalived: Option<PathBuf>, clients: Clients, mode: Mod
 }
 
 impl Clients {
-    fn acl(&self, has_keepalived: bool) -> Result<Option<serde_json::Value>, ImportError> {
+    fn acl(&self, has_keepalived: bool) -> Result<Option<Authorization>, ImportError> {
         let acl = match self.allow.as_slice() {
             [] => return Ok(None),
             _ if !has_keepalived => Err("is only for keepalived's virtual servers; add --keepalived".to_owned()),
             clients => Authorization::allowing(clients),
         };
-        Ok(Some(serde_json::json!(acl.map_err(ImportError::Allow)?)))
+        acl.map(Some).map_err(ImportError::Allow)
     }
 }
 
@@ -163,6 +164,7 @@ pub(super) fn execute(task: Task) -> Result<(), Failure> {
         .transpose()?;
     let options = Options {
         acl: (arguments.clients).acl(format == Format::Keepalived || keepalived.is_some())?,
+        uses_auto: arguments.mode.forwarding.as_deref() == Some("Auto"),
         addresses: arguments.addresses,
         pool: arguments.pool.as_deref(),
         keepalived: keepalived.as_ref().map(|(name, bytes)| File { name, bytes }),
@@ -177,11 +179,8 @@ pub(super) fn execute(task: Task) -> Result<(), Failure> {
         name: &name,
         bytes: &bytes,
     };
-    let mut import = guideway_import::import(format, file, &options, &host).map_err(ImportError::Syntax)?;
-    let needs_hint = arguments.mode.forwarding.is_none() && import.clone().use_auto();
-    if arguments.mode.forwarding.as_deref() == Some("Auto") {
-        import.use_auto();
-    }
+    let import = guideway_import::import(format, file, &options, &host).map_err(ImportError::Syntax)?;
+    let needs_hint = arguments.mode.forwarding.is_none() && import.has_choice_of_mode;
     if !import.objects.is_empty() {
         print(&manifest::yaml(&import.objects).map_err(ImportError::Yaml)?)?;
     }
@@ -189,8 +188,15 @@ pub(super) fn execute(task: Task) -> Result<(), Failure> {
     if !import.left_out.is_empty() {
         return Err(ImportError::LeftOut(import.left_out).into());
     }
-    let is_own = |object: &serde_json::Value| object["metadata"]["labels"]["guideway.dev/import"] == format.command();
-    if !import.objects.iter().any(is_own) {
+    let mut labels = import
+        .objects
+        .iter()
+        .map(|object| ObjectHead::of(object).metadata.labels);
+    if !labels.any(|labels| {
+        labels
+            .get(guideway_import::LABEL)
+            .is_some_and(|label| label == format.command())
+    }) {
         let expected = match format {
             Format::Haproxy => "frontend or listen section with servers",
             Format::Keepalived => "virtual_ipaddress or virtual_server",

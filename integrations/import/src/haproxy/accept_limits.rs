@@ -1,6 +1,6 @@
 //! The limits at which HAProxy stops accepting: those of a bind, of a frontend and of the process.
 
-use serde_json::{Value, json};
+use guideway_resources::settings::AcceptLimit;
 
 use crate::haproxy::bind::Bind;
 use crate::haproxy::config::{Proxy, Statement};
@@ -8,7 +8,12 @@ use crate::haproxy::{Context, units};
 use crate::report::Problem;
 
 /// `connection.acceptLimits` of the listener on one port of a bind.
-pub(super) fn of(context: &Context<'_>, proxy: &Proxy<'_>, bind: &Bind, port: u16) -> Result<Vec<Value>, Problem> {
+pub(super) fn of(
+    context: &Context<'_>,
+    proxy: &Proxy<'_>,
+    bind: &Bind,
+    port: u16,
+) -> Result<Vec<AcceptLimit>, Problem> {
     let section = proxy.section;
     let (connections, rate) = (
         positive(proxy.last("maxconn"))?,
@@ -17,13 +22,11 @@ pub(super) fn of(context: &Context<'_>, proxy: &Proxy<'_>, bind: &Bind, port: u1
     let mut limits = Vec::new();
     let mut add = |owner: &str, wish: &str, connections: Option<u32>, rate: Option<u32>| {
         if connections.or(rate).is_some() {
-            let mut limit = json!({ "name": context.name("limit", owner, wish) });
-            for (field, value) in [("connections", connections), ("connectionsPerSecond", rate)] {
-                if let Some(value) = value {
-                    limit[field] = json!(value);
-                }
-            }
-            limits.push(limit);
+            limits.push(AcceptLimit {
+                name: context.name("limit", owner, wish),
+                connections,
+                connections_per_second: rate,
+            });
         }
     };
     let of_bind = format!("{} {:?} {port}", bind.line, bind.address);

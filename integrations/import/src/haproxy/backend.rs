@@ -1,6 +1,8 @@
 //! A `backend` section, or the backend half of a `listen` section.
 
-use serde_json::{Value, json};
+use guideway_resources::resource::{
+    AffinityReplication, ClientIpAffinity, Failback, LoadBalancerType, StandbyMode, TcpKeepalive,
+};
 
 use crate::haproxy::condition::{Condition, Matcher};
 use crate::haproxy::config::{Proxy, Statement, is_one_of};
@@ -11,7 +13,7 @@ use crate::haproxy::tls::Reencryption;
 use crate::haproxy::units::{self, FOREVER_MS, HOUR_MS, Time};
 use crate::haproxy::{Context, check, untranslated};
 use crate::report::Problem;
-use crate::service;
+use crate::service::{self, UNLIMITED};
 
 pub(crate) struct Backend<'a> {
     /// Empty if it refuses every client.
@@ -62,13 +64,10 @@ impl<'a> Backend<'a> {
             Time { line, ms }.within(context, 1..=HOUR_MS)
         });
         // Without one, HAProxy waits until the kernel gives up.
-        policy["timeout"]["tcp"]["connectTimeout"] = json!(timeout.as_deref().unwrap_or("2m"));
-        if let Some(time) = Time::of(proxy, "timeout server-fin")? {
-            policy["timeout"]["tcp"]["endpointFinTimeout"] = json!(time.within(context, 1..=FOREVER_MS));
-        }
-        if let Some(keepalive) = keepalive(context, proxy, "srvtcpka")? {
-            policy["tcpKeepalive"] = keepalive;
-        }
+        policy.timeout.tcp.connect_timeout = timeout.or(Some(units::duration(120_000)));
+        let fin_timeout = Time::of(proxy, "timeout server-fin")?;
+        policy.timeout.tcp.endpoint_fin_timeout = fin_timeout.map(|time| time.within(context, 1..=FOREVER_MS));
+        policy.tcp_keepalive = keepalive(context, proxy, "srvtcpka")?;
         Ok(backend)
     }
 
@@ -85,7 +84,7 @@ impl<'a> Backend<'a> {
             .into_iter()
             .chain(self.server_timeout)
             .min_by_key(|time| time.ms);
-        backend.policy["timeout"]["tcp"]["idleTimeout"] = json!(match self.tunnel_timeout.or(first) {
+        backend.policy.timeout.tcp.idle_timeout = Some(match self.tunnel_timeout.or(first) {
             Some(time) => time.within(context, 1..=FOREVER_MS),
             None => units::duration(FOREVER_MS),
         });
@@ -102,18 +101,15 @@ impl<'a> Backend<'a> {
     }
 
     fn standby(&mut self, proxy: &Proxy<'a>) {
-        let spec = &mut self.translated.spec;
-        if self.servers.iter().any(|server| server.endpoint.is_backup) {
-            spec["standby"]["mode"] = json!(if proxy.option("allbackups").is_some() {
-                "All"
-            } else {
-                "First"
-            });
-            let fails_back =
-                |server: &Server<'_>| server.options.value("on-marked-up") == Some("shutdown-backup-sessions");
-            if !spec["healthCheck"]["active"].is_null() && self.servers.iter().any(fails_back) {
-                spec["standby"]["failback"] = json!("Close");
-            }
+        if !self.servers.iter().any(|server| server.endpoint.is_backup) {
+            return;
+        }
+        if proxy.option("allbackups").is_none() {
+            self.translated.spec.standby.mode = StandbyMode::First;
+        }
+        let fails_back = |server: &Server<'_>| server.options.value("on-marked-up") == Some("shutdown-backup-sessions");
+        if self.translated.has_active_check() && self.servers.iter().any(fails_back) {
+            self.translated.spec.standby.failback = Failback::Close;
         }
     }
 
@@ -128,8 +124,8 @@ impl<'a> Backend<'a> {
             .unwrap_or("roundrobin");
         let algorithm = match method {
             // The HTTP algorithms fall back to round robin in TCP mode.
-            "roundrobin" | "static-rr" | "uri" | "url_param" | "hdr" => "RoundRobin",
-            "leastconn" => "LeastConnections",
+            "roundrobin" | "static-rr" | "uri" | "url_param" | "hdr" => LoadBalancerType::RoundRobin,
+            "leastconn" => LoadBalancerType::LeastConnections,
             // Unlike a hash, these skip a full server.
             "random"
                 if self
@@ -137,12 +133,12 @@ impl<'a> Backend<'a> {
                     .iter()
                     .any(|server| server.options.get("maxconn").is_some()) =>
             {
-                "RoundRobin"
+                LoadBalancerType::RoundRobin
             }
-            "random" => "Maglev",
+            "random" => LoadBalancerType::Maglev,
             _ if method == "source" || args == ["hash", "src"] => {
                 self.set_affinity(&proxy.section.name);
-                "Maglev"
+                LoadBalancerType::Maglev
             }
             "first" => {
                 let has_limit = |server: &Server<'_>| server.options.value("maxconn").is_some_and(|limit| limit != "0");
@@ -153,10 +149,10 @@ impl<'a> Backend<'a> {
                             "`balance first` with both `maxconn` and `backup`",
                         ));
                     }
-                    self.translated.spec["standby"]["overflow"] = json!(true);
+                    self.translated.spec.standby.overflow = true;
                 }
                 if self.servers.iter().any(|server| server.options.get("id").is_some())
-                    || self.translated.spec["standby"]["failback"] == "Close"
+                    || self.translated.spec.standby.failback == Failback::Close
                 {
                     return Err(Problem::unsupported(
                         line,
@@ -164,12 +160,12 @@ impl<'a> Backend<'a> {
                     ));
                 }
                 self.is_ordered = true;
-                "RoundRobin"
+                LoadBalancerType::RoundRobin
             }
-            _ if self.servers.len() < 2 => "RoundRobin",
+            _ if self.servers.len() < 2 => LoadBalancerType::RoundRobin,
             other => return Err(Problem::unsupported(line, &format!("`balance {other}`"))),
         };
-        self.translated.policy["loadBalancer"]["type"] = json!(algorithm);
+        self.translated.set_algorithm(algorithm);
         Ok(())
     }
 
@@ -198,41 +194,41 @@ impl<'a> Backend<'a> {
             {
                 continue;
             }
-            self.set_affinity(table);
-            if key != "src" {
-                self.stick_to_one_server(rule.line)?;
-            }
             let declared = stick_table(context, table);
             let timeout = match declared.and_then(|table| Some((table.line, table.after("expire")?))) {
                 Some((line, text)) => Time::parse(line, text)?.within(context, 1..=FOREVER_MS),
                 None => units::duration(FOREVER_MS),
             };
-            let policy = &mut self.translated.policy;
-            policy["affinity"]["clientIP"]["timeout"] = json!(timeout);
+            self.set_affinity(table).timeout = Some(timeout);
+            if key != "src" {
+                self.stick_to_one_server(rule.line)?;
+            }
         }
         Ok(())
     }
 
     /// All clients share one entry. The servers are used in order, so that all nodes choose the same when it must move.
     fn stick_to_one_server(&mut self, line: usize) -> Result<(), Problem> {
-        let standby = &self.translated.spec["standby"];
-        if standby["failback"] == "Close" || standby["overflow"] == true {
+        let standby = self.translated.spec.standby;
+        if standby.failback == Failback::Close || standby.overflow {
             return Err(Problem::unsupported(
                 line,
                 "this `stick` rule with `shutdown-backup-sessions` or an overflow at `maxconn`",
             ));
         }
         self.is_ordered = true;
-        let policy = &mut self.translated.policy;
-        policy["loadBalancer"]["type"] = json!("Maglev");
-        policy["affinity"]["clientIP"] = json!({ "ipv4PrefixLength": 0, "ipv6PrefixLength": 0 });
-        policy["affinity"]["replication"] = json!("Always");
+        self.translated.set_algorithm(LoadBalancerType::Maglev);
+        let affinity = self.translated.policy.affinity.get_or_insert_default();
+        affinity.replication = AffinityReplication::Always;
+        let client = affinity.client_ip.get_or_insert_default();
+        client.ipv4_prefix_length = 0;
+        client.ipv6_prefix_length = 0;
         Ok(())
     }
 
-    fn set_affinity(&mut self, table: &str) {
+    fn set_affinity(&mut self, table: &str) -> &mut ClientIpAffinity {
         self.translated.affinity_table = Some(table.to_owned());
-        self.translated.set_affinity();
+        self.translated.set_affinity()
     }
 
     /// HAProxy skips a rule whose server is down. That is the same as refusing the client only if no other server would take it.
@@ -288,7 +284,7 @@ impl<'a> Backend<'a> {
             }
         }
         if let Some(version) = first.proxy_version() {
-            self.translated.policy["proxyProtocol"]["version"] = json!(version);
+            self.translated.set_proxy_protocol(version);
         }
         if let Some(tls) = tls {
             self.translated.tls = Some(tls.validation);
@@ -315,10 +311,10 @@ impl<'a> Backend<'a> {
             }
         }
         let timeout = Time::of(proxy, "timeout queue")?.or(Time::of(proxy, "timeout connect")?);
-        let breaker = &mut self.translated.policy["circuitBreaker"];
-        breaker["maxPendingRequests"] = json!(i32::MAX);
-        breaker["queueTimeout"] =
-            json!(timeout.map_or_else(|| units::duration(HOUR_MS), |time| time.within(context, 1..=HOUR_MS)));
+        let breaker = self.translated.policy.circuit_breaker.get_or_insert_default();
+        breaker.max_pending_requests = Some(UNLIMITED);
+        breaker.queue_timeout =
+            Some(timeout.map_or(units::duration(HOUR_MS), |time| time.within(context, 1..=HOUR_MS)));
         Ok(())
     }
 
@@ -334,7 +330,7 @@ impl<'a> Backend<'a> {
         if is_lone && count > 0 {
             let pause_ms = Time::of(proxy, "timeout connect")?.map_or(1000, |connect| connect.ms.min(1000));
             let seconds = (count * pause_ms).div_ceil(1000).clamp(1, 60);
-            self.translated.policy["timeout"]["tcp"]["retryTimeout"] = json!(format!("{seconds}s"));
+            self.translated.policy.timeout.tcp.retry_timeout = Some(units::duration(seconds * 1000));
         }
         let none = retries
             .filter(|(_, count)| *count == 0)
@@ -350,15 +346,15 @@ impl<'a> Backend<'a> {
 }
 
 /// `tcpKeepalive` for the side that this option names.
-pub(crate) fn keepalive(context: &Context<'_>, proxy: &Proxy<'_>, side: &str) -> Result<Option<Value>, Problem> {
+pub(crate) fn keepalive(context: &Context<'_>, proxy: &Proxy<'_>, side: &str) -> Result<Option<TcpKeepalive>, Problem> {
     if proxy.option("tcpka").or(proxy.option(side)).is_none() {
         return Ok(None);
     }
-    let mut keepalive = json!({});
+    let mut keepalive = TcpKeepalive::default();
     if let Some(count) = proxy.last(&format!("{side}-cnt")) {
-        keepalive["probes"] = json!(units::number(count.line, count.value())?);
+        keepalive.probes = Some(units::number(count.line, count.value())?);
     }
-    for (suffix, field) in [("idle", "idleTime"), ("intvl", "interval")] {
+    for (suffix, field) in [("idle", &mut keepalive.idle_time), ("intvl", &mut keepalive.interval)] {
         if let Some(found) = proxy.last(&format!("{side}-{suffix}")) {
             // These alone are in seconds by default.
             let unit = if found.value().ends_with(|c: char| c.is_ascii_digit()) {
@@ -367,7 +363,7 @@ pub(crate) fn keepalive(context: &Context<'_>, proxy: &Proxy<'_>, side: &str) ->
                 ""
             };
             let time = Time::parse(found.line, &format!("{}{unit}", found.value()))?;
-            keepalive[field] = json!(time.within(context, 1000..=9 * HOUR_MS));
+            *field = Some(time.within(context, 1000..=9 * HOUR_MS));
         }
     }
     Ok(Some(keepalive))

@@ -5,7 +5,14 @@ mod preset;
 mod tcp;
 mod track;
 
-use serde_json::{Value, json};
+use std::net::IpAddr;
+
+use guideway_resources::resource::{
+    ActiveHealthCheck, ActiveHealthCheckType, AgentHealthCheck, BackendProxyVersion, EndpointHealthCheck, HealthCheck,
+    HealthCheckCertificate, HealthCheckMatch, HealthCheckProxyProtocol, InitialHealthState, SecretKeyReference,
+    SessionsOnDown, SlowStart, TlsActiveHealthCheck,
+};
+use serde_json::json;
 
 use crate::haproxy::Context;
 use crate::haproxy::config::{Proxy, Statement};
@@ -13,16 +20,17 @@ use crate::haproxy::options::Options;
 use crate::haproxy::server::Server;
 use crate::haproxy::tls;
 use crate::haproxy::units::{self, HOUR_MS, Time};
-use crate::pem;
-use crate::report::{Problem, merge};
+use crate::manifest::Manifest;
+use crate::report::Problem;
 use crate::service::{Backend, Port};
+use crate::{pem, probe};
 
 /// The options that select a check's protocol; the last one in the file wins.
 const PROTOCOLS: &str = "httpchk tcp-check pgsql-check mysql-check redis-check smtpchk ssl-hello-chk ldap-check spop-check \
                          external-check";
 
 /// The line and the settings of the first server that has a check.
-type Shared = Option<(usize, Value)>;
+type Shared<T> = Option<(usize, T)>;
 
 /// Sets the checks of a backend, whose endpoints are those of `servers`.
 pub(crate) fn apply(
@@ -31,7 +39,8 @@ pub(crate) fn apply(
     servers: &[Server<'_>],
     backend: &mut Backend,
 ) -> Result<(), Problem> {
-    let (mut active, mut agent): (Shared, Shared) = (None, None);
+    let mut active: Shared<HealthCheck> = None;
+    let mut agent: Shared<AgentHealthCheck> = None;
     let is_any = |flag: &str| servers.iter().any(|server| server.options.is_on(flag));
     let has_ports = servers
         .iter()
@@ -39,54 +48,61 @@ pub(crate) fn apply(
     for (server, endpoint) in servers.iter().zip(&mut backend.endpoints) {
         let options = &server.options;
         if server.is_checked() {
-            let mut settings;
-            (settings, endpoint.check) = if options.get("track").is_some() {
+            let mut probe;
+            (probe, endpoint.check) = if options.get("track").is_some() {
                 track::check(context, proxy, server, &mut backend.objects)?
             } else {
                 Check::translate(context, proxy, server, &mut backend.objects, has_ports)?
             };
+            // Servers may differ in the name that is verified.
+            if let Some((_, first)) = &active
+                && let Some(shared) = verified_name(first)
+                && let Some(own) = probe.tls.as_mut().and_then(|tls| tls.hostname.as_mut())
+                && own != shared
+            {
+                endpoint.check.tls_hostname = Some(std::mem::replace(own, shared.to_owned()));
+            }
+            let mut settings = HealthCheck {
+                active: Some(probe),
+                ..HealthCheck::default()
+            };
             if options.value("on-marked-down") == Some("shutdown-sessions") {
-                settings["sessionsOnDown"] = json!("Close");
+                settings.sessions_on_down = SessionsOnDown::Close;
             }
             if let Some(window) = options.time("slowstart")?.filter(|window| window.ms > 0) {
-                settings["slowStart"]["window"] = json!(window.within(context, 1000..=HOUR_MS));
-            }
-            // Servers may differ in the name that is verified.
-            if let Some((_, first)) = &active {
-                let (own, shared) = (
-                    settings["active"]["tls"]["hostname"].clone(),
-                    &first["active"]["tls"]["hostname"],
-                );
-                if own != *shared && own.is_string() && shared.is_string() {
-                    endpoint.check["tlsHostname"] = own;
-                    settings["active"]["tls"]["hostname"] = shared.clone();
-                }
+                let window = window.within(context, 1000..=HOUR_MS);
+                settings.slow_start = Some(SlowStart { window });
             }
             agree(&mut active, server.line, settings)?;
         } else if servers.iter().any(Server::is_checked) {
-            endpoint.check["disabled"] = json!(true);
+            endpoint.check.disabled = true;
         }
         if is_any("agent-check") {
             let mut settings = agent_check(context, server)?;
-            if let Some((_, first)) = agent.as_ref().filter(|(_, first)| first["port"] != settings["port"]) {
-                endpoint.check["agentPort"] = std::mem::replace(&mut settings["port"], first["port"].clone());
+            if let Some((_, first)) = &agent
+                && first.port != settings.port
+            {
+                endpoint.check.agent_port = Some(std::mem::replace(&mut settings.port, first.port));
             }
             agree(&mut agent, server.line, settings)?;
         }
     }
-    let mut check = active.map(|(_, check)| check).unwrap_or_default();
-    if let Some((_, agent)) = agent {
-        check["agent"] = agent;
-    }
-    if !check.is_null() {
-        // HAProxy never uses a server that is down.
-        check["panicThreshold"] = json!(0);
-        backend.set_check(&check);
+    if active.is_some() || agent.is_some() {
+        backend.set_check(HealthCheck {
+            agent: agent.map(|(_, agent)| agent),
+            // HAProxy never uses a server that is down.
+            panic_threshold: Some(0),
+            ..active.map(|(_, check)| check).unwrap_or_default()
+        });
     }
     Ok(())
 }
 
-fn agree(first: &mut Shared, line: usize, settings: Value) -> Result<(), Problem> {
+fn verified_name(check: &HealthCheck) -> Option<&str> {
+    check.active.as_ref()?.tls.as_ref()?.hostname.as_deref()
+}
+
+fn agree<T: PartialEq>(first: &mut Shared<T>, line: usize, settings: T) -> Result<(), Problem> {
     match first {
         Some((first, shared)) if *shared != settings => Err(Problem::new(
             line,
@@ -105,7 +121,7 @@ fn probes_own_port(server: &Server<'_>) -> bool {
     server.options.value("port").is_none_or(is_own)
 }
 
-fn agent_check(context: &Context<'_>, server: &Server<'_>) -> Result<Value, Problem> {
+fn agent_check(context: &Context<'_>, server: &Server<'_>) -> Result<AgentHealthCheck, Problem> {
     let options = &server.options;
     let Some(port) = options.get("agent-port").filter(|_| options.is_on("agent-check")) else {
         return Err(Problem::new(
@@ -113,21 +129,22 @@ fn agent_check(context: &Context<'_>, server: &Server<'_>) -> Result<Value, Prob
             "if one server has `agent-check`, all need it, with `agent-port`",
         ));
     };
-    let interval = options
-        .time("agent-inter")?
-        .map_or("2s".to_owned(), |time| time.within(context, 20..=HOUR_MS));
-    let mut agent = json!({ "port": units::port(port.line, port.value)?, "interval": interval });
-    if let Some(text) = options.value("agent-send") {
-        agent["send"] = json!(text);
+    let interval = options.time("agent-inter")?;
+    let address = options.value("agent-addr").or(options.value("addr"));
+    Ok(AgentHealthCheck {
+        port: units::port(port.line, port.value)?,
+        ip: other_address(server, address)?,
+        interval: Some(interval.map_or(units::duration(2000), |time| time.within(context, 20..=HOUR_MS))),
+        send: options.value("agent-send").map(str::to_owned),
+    })
+}
+
+/// The address of a probe, unless that is the server's own.
+fn other_address(server: &Server<'_>, address: Option<&str>) -> Result<Option<IpAddr>, Problem> {
+    match address {
+        Some(address) if address != server.endpoint.host => units::address(server.line, address).map(Some),
+        _ => Ok(None),
     }
-    if let Some(address) = options
-        .value("agent-addr")
-        .or(options.value("addr"))
-        .filter(|host| *host != server.endpoint.host)
-    {
-        agent["ip"] = json!(address);
-    }
-    Ok(agent)
 }
 
 /// The translation of one server's check.
@@ -135,9 +152,7 @@ struct Check<'c, 'a> {
     context: &'c Context<'a>,
     proxy: &'c Proxy<'c>,
     server: &'c Server<'c>,
-    objects: &'c mut Vec<Value>,
-    /// `healthCheck` of the endpoint.
-    target: Value,
+    objects: &'c mut Vec<Manifest>,
 }
 
 /// How a probe connects.
@@ -151,62 +166,50 @@ struct Connect {
 }
 
 impl Check<'_, '_> {
-    /// `spec.healthCheck` and the endpoint's `healthCheck`. `has_ports` says that the endpoint needs its port even if that is its own.
+    /// The active check and the endpoint's `healthCheck`. `has_ports` says that the endpoint needs its port even if that is its own.
     fn translate(
         context: &Context<'_>,
         proxy: &Proxy<'_>,
         server: &Server<'_>,
-        objects: &mut Vec<Value>,
+        objects: &mut Vec<Manifest>,
         has_ports: bool,
-    ) -> Result<(Value, Value), Problem> {
+    ) -> Result<(ActiveHealthCheck, EndpointHealthCheck), Problem> {
         let mut check = Check {
             context,
             proxy,
             server,
             objects,
-            target: Value::Null,
         };
-        Ok((json!({ "active": check.active(has_ports)? }), check.target))
-    }
-
-    fn active(&mut self, has_ports: bool) -> Result<Value, Problem> {
-        let (mut active, connect) = self.probe()?;
-        let own = self.server.endpoint.port;
-        if let Some(port) = connect.port.filter(|port| has_ports || own != Port::Fixed(*port)) {
-            self.target["port"] = json!(port);
-        }
-        if let Some(address) = connect
-            .address
-            .as_ref()
-            .filter(|address| **address != self.server.endpoint.host)
-        {
-            self.target["ip"] = json!(address);
-        }
-        if connect.is_tls || active["type"] == "TLS" {
-            active["tls"] = if connect.is_tls {
-                self.tls(connect.sni.as_deref())?
-            } else {
-                json!({})
-            };
-            if active["type"] == "TCP" && active["tcp"].is_null() {
-                active["type"] = json!("TLS");
+        let (mut active, connect) = check.probe()?;
+        let target = EndpointHealthCheck {
+            port: (connect.port).filter(|port| has_ports || server.endpoint.port != Port::Fixed(*port)),
+            ip: other_address(server, connect.address.as_deref())?,
+            ..EndpointHealthCheck::default()
+        };
+        if connect.is_tls {
+            active.tls = Some(check.tls(connect.sni.as_deref())?);
+            if only_connects(&active) {
+                active.check_type = ActiveHealthCheckType::TLS;
             }
+        } else if active.check_type == ActiveHealthCheckType::TLS {
+            active.tls = Some(TlsActiveHealthCheck::default());
         }
-        if connect.sends_proxy || self.server.proxy_version().is_some() {
-            let version = self.server.proxy_version().unwrap_or("V1");
-            active["proxyProtocol"] = json!(if connect.sends_proxy { version } else { "None" });
-        }
-        let only_connects = active["type"] == "TCP" && active["tcp"].is_null();
-        merge(&mut active, &self.timing(only_connects)?);
-        Ok(active)
+        active.proxy_protocol = match (connect.sends_proxy, server.proxy_version()) {
+            (true, Some(BackendProxyVersion::V2)) => Some(HealthCheckProxyProtocol::V2),
+            (true, _) => Some(HealthCheckProxyProtocol::V1),
+            (false, Some(_)) => Some(HealthCheckProxyProtocol::None),
+            (false, None) => None,
+        };
+        check.set_timing(&mut active)?;
+        Ok((active, target))
     }
 
-    fn timing(&self, only_connects: bool) -> Result<Value, Problem> {
+    fn set_timing(&self, active: &mut ActiveHealthCheck) -> Result<(), Problem> {
         let options = &self.server.options;
         let bounded = |time: Time| time.within(self.context, 20..=HOUR_MS);
-        let interval = options.time("inter")?.map_or("2s".to_owned(), bounded);
-        let retry = options.time("fastinter")?.map_or(interval.clone(), bounded);
-        let mut timing = json!({ "interval": interval, "retryInterval": retry });
+        let interval = options.time("inter")?.map_or(units::duration(2000), bounded);
+        active.retry_interval = Some(options.time("fastinter")?.map_or(interval.clone(), bounded));
+        active.interval = Some(interval);
         let mut timeout = Time::of(self.proxy, "timeout check")?;
         // `timeout check` limits only reading. With it, connecting may take the lesser of `timeout connect` and `inter`.
         let mut connect = None;
@@ -216,7 +219,7 @@ impl Check<'_, '_> {
                 ms: 2000,
             });
             let shorter = Time::of(self.proxy, "timeout connect")?.filter(|connect| connect.ms < interval.ms);
-            (timeout, connect) = if only_connects {
+            (timeout, connect) = if only_connects(active) {
                 (shorter, None)
             } else {
                 (timeout, shorter.or(Some(interval)))
@@ -224,36 +227,26 @@ impl Check<'_, '_> {
         }
         // Without `timeout check`, a probe may take the interval. Guideway's default is at least 2 s.
         timeout = timeout.or(options.time("inter")?.filter(|interval| interval.ms < 2000));
-        let down = options.time("downinter")?;
-        for (field, time) in [
-            ("unhealthyInterval", down),
-            ("timeout", timeout),
-            ("connectTimeout", connect),
-        ] {
-            if let Some(time) = time {
-                timing[field] = json!(bounded(time));
-            }
-        }
-        for (name, field, default) in [("fall", "unhealthyThreshold", 3), ("rise", "healthyThreshold", 2)] {
-            if let Some(count) = options.number(name)?.filter(|count| *count != default) {
-                timing[field] = json!(count);
-            }
-        }
+        active.unhealthy_interval = options.time("downinter")?.map(bounded);
+        active.timeout = timeout.map(bounded);
+        active.connect_timeout = connect.map(bounded);
+        active.unhealthy_threshold = options.number("fall")?.filter(|count| *count != 3);
+        active.healthy_threshold = options.number("rise")?.filter(|count| *count != 2);
         // In HAProxy the first check decides. Guideway's `Up` would serve a replica until it has failed `fall` times.
         if options.value("init-state") != Some("fully-up") {
-            timing["initialState"] = json!("Down");
+            active.initial_state = InitialHealthState::Down;
         }
-        Ok(timing)
+        Ok(())
     }
 
-    fn probe(&mut self) -> Result<(Value, Connect), Problem> {
+    fn probe(&mut self) -> Result<(ActiveHealthCheck, Connect), Problem> {
         let proxy = self.proxy;
         let connect = default_connect(self.server)?;
         let selected = PROTOCOLS
             .split(' ')
             .filter_map(|name| Some((name, proxy.option(name)?)));
         match selected.max_by_key(|(_, option)| option.line) {
-            None => Ok((json!({ "type": "TCP" }), connect)),
+            None => Ok((probe::of_type(ActiveHealthCheckType::TCP), connect)),
             Some(("httpchk", option)) => http::probe(self, &option, &steps(proxy, "http-check"), connect),
             Some(("tcp-check", _)) => tcp::probe(self, &steps(proxy, "tcp-check"), connect),
             Some((name, option)) => Ok((preset::probe(name, &option)?, connect)),
@@ -287,25 +280,25 @@ impl Check<'_, '_> {
         Ok(connect)
     }
 
-    fn tls(&mut self, sni: Option<&str>) -> Result<Value, Problem> {
+    fn tls(&mut self, sni: Option<&str>) -> Result<TlsActiveHealthCheck, Problem> {
         let (context, options) = (self.context, &self.server.options);
-        let mut tls = json!({});
         let is_verified = options.value("verify").or_else(|| context.global("ssl-server-verify")) != Some("none");
         let hostname = sni.or(options.value("verifyhost").filter(|_| is_verified));
-        if let Some(hostname) = hostname {
-            tls["hostname"] = json!(hostname.to_ascii_lowercase());
-        }
+        let mut tls = TlsActiveHealthCheck {
+            hostname: hostname.map(str::to_ascii_lowercase),
+            ..TlsActiveHealthCheck::default()
+        };
         if let Some(setting) = options.get("crl-file").filter(|_| is_verified) {
             return Err(Problem::unsupported(setting.line, "`crl-file` in a check"));
         }
         match options.get("ca-file") {
             _ if !is_verified => {}
             Some(file) if hostname.is_some() && file.value == "@system-ca" => {
-                tls["wellKnownCACertificates"] = json!("System")
+                tls.well_known_ca_certificates = Some("System".to_owned());
             }
             Some(file) if hostname.is_some() => {
                 let path = tls::resolve(context, "ca-base", file.value);
-                tls["caCertificates"] = json!(pem::read(context, file.line, &path, "CERTIFICATE")?);
+                tls.ca_certificates = Some(pem::read(context, file.line, &path, "CERTIFICATE")?);
             }
             _ => {
                 let message = "a check that verifies a certificate also verifies its name; \
@@ -315,27 +308,31 @@ impl Check<'_, '_> {
         }
         if let Some(file) = options.get("crt") {
             let path = tls::resolve(context, "crt-base", file.value);
-            tls["clientCertificateRef"]["name"] = json!(tls::secret(context, file.line, &path, self.objects)?);
+            let name = tls::secret(context, file.line, &path, self.objects)?;
+            tls.client_certificate_ref = Some(HealthCheckCertificate { name });
         }
         Ok(tls)
     }
 
     /// Moves a credential into a Secret, where the role `view` cannot read it.
-    fn secret(&mut self, line: usize, value: &str) -> Value {
+    fn secret(&mut self, line: usize, value: &str) -> SecretKeyReference {
         // Equal credentials share a Secret, so that equal checks of two backends stay equal.
         let (owner, wish) = (format!("check {value}"), format!("{}-check", self.proxy.section.name));
         let name = self.context.known_name("Secret", &owner);
         let name = name.unwrap_or_else(|| self.context.name("Secret", &owner, &wish));
-        self.objects.push(json!({
-            "apiVersion": "v1", "kind": "Secret", "metadata": { "name": name },
-            "type": "guideway.dev/health-check", "stringData": { "value": value },
-        }));
+        let secret = Manifest::secret(&name, "guideway.dev/health-check", json!({ "value": value }));
+        self.objects.push(secret);
         self.context.warn(
             line,
             format!("the Secret {name} has this credential; protect the output"),
         );
-        json!({ "name": name, "key": "value" })
+        let key = "value".to_owned();
+        SecretKeyReference { name, key }
     }
+}
+
+fn only_connects(check: &ActiveHealthCheck) -> bool {
+    check.check_type == ActiveHealthCheckType::TCP && check.tcp.is_none()
 }
 
 /// A check inherits `ssl` and `send-proxy` unless it has its own `port` or `addr`.
@@ -392,15 +389,12 @@ fn expectation<'a>(words: &[&'a str]) -> Option<(bool, &'a str, &'a str)> {
 }
 
 /// A match on a response.
-fn matcher(is_inverted: bool, method: &str, pattern: &str) -> Option<Value> {
-    let mut matcher = match method {
-        "string" => json!({ "text": pattern }),
-        "rstring" => json!({ "regex": pattern }),
-        "binary" => crate::probe::data(&hex::decode(pattern).ok()?),
+fn matcher(invert: bool, method: &str, pattern: &str) -> Option<HealthCheckMatch> {
+    let matcher = match method {
+        "string" => probe::literal(pattern.as_bytes()),
+        "rstring" => probe::regex(pattern),
+        "binary" => probe::literal(&hex::decode(pattern).ok()?),
         _ => return None,
     };
-    if is_inverted {
-        matcher["invert"] = json!(true);
-    }
-    Some(matcher)
+    Some(HealthCheckMatch { invert, ..matcher })
 }

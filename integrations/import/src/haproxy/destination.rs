@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::json;
+use guideway_resources::resource::StandbyMode;
 
 use crate::haproxy::backend::Backend;
 use crate::haproxy::units::Time;
@@ -40,15 +40,14 @@ impl Destination<'_> {
         let tiers: Vec<service::Backend> = tiers.collect();
         let mut merged = tiers.first().cloned().unwrap_or_default();
         for tier in tiers.iter().skip(1) {
-            let is_unchecked = tier.spec["healthCheck"].is_null() && !merged.spec["healthCheck"].is_null();
-            let is_alike = (is_unchecked || tier.spec["healthCheck"] == merged.spec["healthCheck"])
+            let is_unchecked = tier.spec.health_check.is_none() && merged.spec.health_check.is_some();
+            let chooses_alike = tier.policy.load_balancer == merged.policy.load_balancer
+                && tier.policy.affinity == merged.policy.affinity;
+            let is_alike = (is_unchecked || tier.spec.health_check == merged.spec.health_check)
                 && merged.is_alike(tier)
                 && merged.voters.is_empty()
                 && tier.voters.is_empty()
-                && (tier.endpoints.len() == 1
-                    || ["loadBalancer", "affinity"]
-                        .iter()
-                        .all(|field| tier.policy[field] == merged.policy[field]));
+                && (tier.endpoints.len() == 1 || chooses_alike);
             if !is_alike {
                 let what = format!(
                     "failing over from {} to a backend with other checks or settings",
@@ -56,7 +55,7 @@ impl Destination<'_> {
                 );
                 return Err(Problem::unsupported(tier.line, &what));
             }
-            if tier.policy["timeout"] != merged.policy["timeout"] {
+            if tier.policy.timeout != merged.policy.timeout {
                 context.warn(
                     tier.line,
                     format!("as a standby, this backend gets the timeouts of {}", merged.name),
@@ -65,7 +64,7 @@ impl Destination<'_> {
             for mut endpoint in tier.endpoints.iter().cloned() {
                 endpoint.is_backup = true;
                 if is_unchecked {
-                    endpoint.check = json!({ "disabled": true });
+                    endpoint.check.disabled = true;
                 }
                 merged.endpoints.push(endpoint);
             }
@@ -82,7 +81,11 @@ impl Destination<'_> {
                     "more than one tier of standby servers",
                 ));
             }
-            merged.spec["standby"]["mode"] = json!(if is_ordered { "First" } else { "All" });
+            merged.spec.standby.mode = if is_ordered {
+                StandbyMode::First
+            } else {
+                StandbyMode::All
+            };
         }
         single_writer::apply(context, &mut merged);
         Ok(merged)

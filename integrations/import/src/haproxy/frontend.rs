@@ -3,7 +3,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
+use guideway_resources::resource::{ClientProxyProtocol, ClientTrafficPolicySpec, PortRange, RefusalAction};
 
 use crate::Format;
 use crate::acl::Acl;
@@ -15,7 +15,7 @@ use crate::haproxy::routing::{Router, Table};
 use crate::haproxy::rules::{Rules, admits};
 use crate::haproxy::units::{FOREVER_MS, HOUR_MS, Time};
 use crate::haproxy::{Context, accept_limits, quorum, switch, untranslated};
-use crate::report::{Problem, merge};
+use crate::report::Problem;
 use crate::service::{self, Listener, PLAINTEXT_HOSTNAME, Protocol, Service};
 
 /// Adds the first lines of the sections that the service uses to `imported`.
@@ -60,10 +60,13 @@ pub(crate) fn translate<'a>(
                 ..Listener::default()
             };
             if ports.len() > 1 {
-                template.policy["portRange"] = json!({ "start": port, "end": ports.end() });
+                template.policy.port_range = Some(PortRange {
+                    start: port,
+                    end: *ports.end(),
+                });
             }
             if let Some(tls) = &bind.tls {
-                template.protocol = Protocol::Terminate(tls.certificate_refs.clone());
+                template.protocol = Protocol::Terminate(tls.secrets.clone());
                 template.objects.clone_from(&tls.objects);
             } else if is_passthrough {
                 template.protocol = Protocol::Passthrough;
@@ -101,7 +104,7 @@ fn set_client_fin_timeout(
 ) -> Result<(), Problem> {
     if let Some(time) = Time::of(proxy, "timeout client-fin")? {
         for backend in backends.values_mut() {
-            backend.policy["timeout"]["tcp"]["clientFinTimeout"] = json!(time.within(context, 1..=FOREVER_MS));
+            backend.policy.timeout.tcp.client_fin_timeout = Some(time.within(context, 1..=FOREVER_MS));
         }
     }
     Ok(())
@@ -169,10 +172,10 @@ fn passthrough(
     proxy: &Proxy<'_>,
     backends: &BTreeMap<String, service::Backend>,
     table: &Table<'_>,
-    policy: &mut Value,
+    policy: &mut ClientTrafficPolicySpec,
 ) -> Result<(), Problem> {
     if table.without_tls.is_some() {
-        policy["tls"]["plaintextHostname"] = json!(PLAINTEXT_HOSTNAME);
+        policy.tls.plaintext_hostname = Some(PLAINTEXT_HOSTNAME.to_owned());
     }
     let mut backends = table
         .by_name
@@ -185,7 +188,7 @@ fn passthrough(
         ));
     }
     if let Some(delay) = Time::of(proxy, "tcp-request inspect-delay")? {
-        policy["timeout"]["tls"]["handshakeTimeout"] = json!(delay.within(context, 1..=HOUR_MS));
+        policy.timeout.tls.handshake_timeout = Some(delay.within(context, 1..=HOUR_MS));
     }
     Ok(())
 }
@@ -200,9 +203,7 @@ fn split_by_acl(template: &Listener, table: &Table<'_>) -> Vec<Listener> {
         let listener = listeners.entry(hostname).or_insert_with(|| {
             let mut listener = template.clone();
             hostname.clone_into(&mut listener.hostname);
-            if !target.acl.allows_all() {
-                listener.policy["authorization"] = target.acl.authorization();
-            }
+            listener.policy.authorization = target.acl.authorization();
             listener
         });
         listener.routes.insert(name.clone(), target.destination.key());
@@ -217,29 +218,25 @@ fn policy(
     router: &Router<'_>,
     bind: &Bind,
     port: u16,
-) -> Result<Value, Problem> {
+) -> Result<ClientTrafficPolicySpec, Problem> {
     let mut policy = bind.tls.as_ref().map(|tls| tls.policy.clone()).unwrap_or_default();
-    if !router.rules.limits.is_null() {
-        merge(&mut policy["connection"], &router.rules.limits);
-    }
-    let limits = accept_limits::of(context, proxy, bind, port)?;
-    if !limits.is_empty() {
-        policy["connection"]["acceptLimits"] = json!(limits);
-    }
-    if router.rules.drops_silently {
-        policy["refusalAction"] = json!("Drop");
-    }
-    if let Some(keepalive) = keepalive(context, proxy, "clitcpka")? {
-        policy["tcpKeepalive"] = keepalive;
-    }
+    policy.connection = router.rules.limits.clone();
+    policy.connection.accept_limits = accept_limits::of(context, proxy, bind, port)?;
+    policy.refusal_action = router.rules.drops_silently.then_some(RefusalAction::Drop);
+    policy.tcp_keepalive = keepalive(context, proxy, "clitcpka")?;
     if bind.accepts_proxy || router.rules.expect_proxy.is_some() {
-        policy["proxyProtocol"] = proxy_protocol(context, router, bind, port)?;
+        policy.proxy_protocol = Some(proxy_protocol(context, router, bind, port)?);
     }
     Ok(policy)
 }
 
 /// The peers that HAProxy takes a header from are the trusted ones.
-fn proxy_protocol(context: &Context<'_>, router: &Router<'_>, bind: &Bind, port: u16) -> Result<Value, Problem> {
+fn proxy_protocol(
+    context: &Context<'_>,
+    router: &Router<'_>,
+    bind: &Bind,
+    port: u16,
+) -> Result<ClientProxyProtocol, Problem> {
     let rules = &router.rules;
     if let Some(line) = rules.limit_line.filter(|_| rules.limits_peers) {
         return Err(Problem::access(line, "a limit per peer of the PROXY protocol"));
@@ -259,14 +256,15 @@ fn proxy_protocol(context: &Context<'_>, router: &Router<'_>, bind: &Bind, port:
         };
         admits(&rules.connection, &peer) && expect.is_none_or(|rule| rule.condition.holds(&peer))
     });
-    let mut settings = json!({ "trustedCIDRs": trusted.allowed_networks() });
     if trusted.allows_all() {
         context.warn(
             bind.line,
             "as in HAProxy, any peer may claim any address by PROXY header; narrow trustedCIDRs",
         );
-    } else if expect.is_some() {
-        settings["optional"] = json!(true);
     }
-    Ok(settings)
+    Ok(ClientProxyProtocol {
+        optional: expect.is_some() && !trusted.allows_all(),
+        trusted_cidrs: trusted.allowed_networks(),
+        ..ClientProxyProtocol::default()
+    })
 }

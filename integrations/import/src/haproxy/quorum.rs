@@ -5,7 +5,7 @@
 //! use_backend R0 if { srv_is_up(R0/redis) } { nbsrv(votes_for_R0) ge 2 }
 //! ```
 
-use serde_json::json;
+use guideway_resources::resource::HealthCheckProxyProtocol;
 
 use crate::haproxy::backend::Backend;
 use crate::haproxy::condition::{Condition, Matcher};
@@ -81,14 +81,19 @@ impl Quorum {
             let message = "a quorum needs one rule per server, in the order of the servers, and no `backup` server";
             return Err(Problem::new(self.line, message));
         }
-        if !backend.policy["affinity"].is_null() {
+        if backend.policy.affinity.is_some() {
             return Err(Problem::unsupported(self.line, "a quorum that overrides stickiness"));
         }
         let mut voters = self.voters(context)?;
         // The route's policy applies to the voters too.
-        let header = &mut voters.spec["healthCheck"]["active"];
-        if header["proxyProtocol"].is_null() && !backend.policy["proxyProtocol"].is_null() {
-            header["proxyProtocol"] = json!("None");
+        if backend.policy.proxy_protocol.is_some()
+            && let Some(active) = voters
+                .spec
+                .health_check
+                .as_mut()
+                .and_then(|check| check.active.as_mut())
+        {
+            active.proxy_protocol.get_or_insert(HealthCheckProxyProtocol::None);
         }
         let known = backend.voters.iter().position(|known| known.line == voters.line);
         backend.endpoints[index].quorum = Some((known.unwrap_or(backend.voters.len()), self.min_up));
@@ -169,7 +174,7 @@ pub(crate) fn fold_switches(context: &Context<'_>, router: &mut Router<'_>) -> R
         merged.endpoints.clear();
     }
     for (quorum, elected) in elections {
-        if !merged.is_alike(&elected) || merged.spec["healthCheck"] != elected.spec["healthCheck"] {
+        if !merged.is_alike(&elected) || merged.spec.health_check != elected.spec.health_check {
             let what = format!(
                 "electing a backend whose checks or settings differ from those of {}",
                 merged.name

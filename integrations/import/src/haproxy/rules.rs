@@ -1,6 +1,6 @@
 //! `tcp-request` rules: ACLs, limits per client, and `expect-proxy`.
 
-use serde_json::{Value, json};
+use guideway_resources::resource::{ClientConnection, ConnectionRate, RateUnit};
 
 use crate::haproxy::Context;
 use crate::haproxy::backend::stick_table;
@@ -19,8 +19,7 @@ pub(crate) struct Rules {
     pub(crate) session: Vec<Rule>,
     pub(crate) content: Vec<Rule>,
     pub(crate) expect_proxy: Option<Rule>,
-    /// `spec.connection` of a ClientTrafficPolicy.
-    pub(crate) limits: Value,
+    pub(crate) limits: ClientConnection,
     /// The line of a limit.
     pub(crate) limit_line: Option<usize>,
     /// Whether the limits count by the peer's address.
@@ -173,13 +172,15 @@ impl Parser<'_, '_, '_> {
         };
         let table = stick_table(self.context, table).ok_or_else(unsupported)?;
         // Before the client is tracked, the counter lacks its new connection.
-        let most = u64::from(above) + u64::from(index < tracker);
-        let (field, name, value) = if is_rate {
-            ("rateLimit", "client", rate(&table, most).ok_or_else(unsupported)?)
+        let most = above.saturating_add(u32::from(index < tracker));
+        let limits = &mut self.rules.limits;
+        let is_second = if is_rate {
+            let rate = rate(&table, most).ok_or_else(unsupported)?;
+            limits.rate_limit.client.replace(rate).is_some()
         } else {
-            ("connectionLimit", "perClient", json!(most))
+            limits.connection_limit.per_client.replace(most).is_some()
         };
-        if !std::mem::replace(&mut self.rules.limits[field][name], value).is_null() {
+        if is_second {
             return Err(unsupported());
         }
         self.rules.limit_line = Some(line);
@@ -216,12 +217,17 @@ fn counter(terms: &[Term]) -> Option<(bool, u32)> {
 }
 
 /// A token bucket for so many connections in the period of the table's `conn_rate`.
-fn rate(table: &Statement<'_>, connections: u64) -> Option<Value> {
+fn rate(table: &Statement<'_>, burst: u32) -> Option<ConnectionRate> {
+    let connections = u64::from(burst);
     let mut stored = table.args.iter().flat_map(|arg| arg.split(','));
     let period = stored.find_map(|item| item.strip_prefix("conn_rate(")?.strip_suffix(')'))?;
     let period_ms = Time::parse(table.line, period).ok()?.ms.max(1);
-    let mut units = [("Second", 1000_u64), ("Minute", 60_000)].into_iter();
+    let mut units = [(RateUnit::Second, 1000_u64), (RateUnit::Minute, 60_000)].into_iter();
     let exact = units.find(|(_, unit_ms)| (connections * unit_ms).is_multiple_of(period_ms));
-    let (unit, unit_ms) = exact.unwrap_or(("Hour", HOUR_MS));
-    Some(json!({ "connections": connections * unit_ms / period_ms, "unit": unit, "burst": connections }))
+    let (unit, unit_ms) = exact.unwrap_or((RateUnit::Hour, HOUR_MS));
+    Some(ConnectionRate {
+        connections: u32::try_from(connections * unit_ms / period_ms).ok()?,
+        unit,
+        burst: Some(burst),
+    })
 }

@@ -1,6 +1,6 @@
 //! `server`, `server-template` and `default-server` lines.
 
-use serde_json::json;
+use guideway_resources::resource::{BackendProxyVersion, PreferredFamily};
 
 use crate::haproxy::Context;
 use crate::haproxy::config::Proxy;
@@ -86,15 +86,15 @@ impl<'a> Server<'a> {
         };
         endpoint.is_backup = options.is_on("backup");
         if guideway_resources::is_server_name(name) && port != Port::Srv {
-            endpoint.fields["server"] = json!(name);
+            endpoint.server = Some(name.to_owned());
         }
         let preferred = options
             .value("resolve-prefer")
             .filter(|_| options.get("resolvers").is_some());
         match preferred.or(address.split_once('@').map(|(family, _)| family)) {
             _ if !endpoint.is_hostname() || port == Port::Srv => {}
-            Some("ipv4" | "tcp4") => endpoint.fields["preferredFamily"] = json!("IPv4"),
-            Some("ipv6" | "tcp6") => endpoint.fields["preferredFamily"] = json!("IPv6"),
+            Some("ipv4" | "tcp4") => endpoint.preferred_family = Some(PreferredFamily::IPv4),
+            Some("ipv6" | "tcp6") => endpoint.preferred_family = Some(PreferredFamily::IPv6),
             _ => {}
         }
         Ok(Server {
@@ -132,10 +132,10 @@ impl<'a> Server<'a> {
     }
 
     /// The version of the PROXY protocol that it expects.
-    pub(crate) fn proxy_version(&self) -> Option<&'static str> {
+    pub(crate) fn proxy_version(&self) -> Option<BackendProxyVersion> {
         if self.options.is_on("send-proxy-v2") || self.options.get("send-proxy-v2-ssl send-proxy-v2-ssl-cn").is_some() {
-            return Some("V2");
+            return Some(BackendProxyVersion::V2);
         }
-        self.options.is_on("send-proxy").then_some("V1")
+        self.options.is_on("send-proxy").then_some(BackendProxyVersion::V1)
     }
 }

@@ -26,11 +26,8 @@ fn rename_ambiguous(services: &mut [Service], rename: impl Fn(&str, &str) -> Opt
     let several = hosts.into_iter().filter(|(_, hosts)| hosts.len() > 1);
     let ambiguous: BTreeSet<String> = several.map(|((server, _), _)| server).collect();
     for_each_named(services, |backend, server, endpoint| {
-        if let Some(fields) = endpoint.fields.as_object_mut().filter(|_| ambiguous.contains(&server)) {
-            match rename(backend, &server) {
-                Some(name) => fields.insert("server".to_owned(), name.into()),
-                None => fields.remove("server"),
-            };
+        if ambiguous.contains(&server) {
+            endpoint.server = rename(backend, &server);
         }
     });
 }
@@ -40,8 +37,8 @@ fn for_each_named(services: &mut [Service], mut visit: impl FnMut(&str, String, 
     let mut pending = Vec::from_iter(services.iter_mut().flat_map(|service| service.backends.values_mut()));
     while let Some(backend) = pending.pop() {
         for endpoint in &mut backend.endpoints {
-            if let Some(server) = endpoint.fields["server"].as_str() {
-                visit(&backend.name, server.to_owned(), endpoint);
+            if let Some(server) = endpoint.server.clone() {
+                visit(&backend.name, server, endpoint);
             }
         }
         pending.extend(&mut backend.voters);

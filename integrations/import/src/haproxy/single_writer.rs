@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
+use guideway_resources::resource::{BackendStandby, SingleWriter};
 
 use crate::haproxy::Context;
 use crate::service::Backend;
@@ -10,15 +10,20 @@ use crate::service::Backend;
 pub(crate) fn apply(context: &Context<'_>, backend: &mut Backend) {
     let is_elected = !backend.voters.is_empty() && backend.endpoints.iter().all(|endpoint| endpoint.quorum.is_some());
     // A writer changes only when it is marked down, whereas an unchecked sticky server changes on a redispatch.
-    let is_checked = !backend.spec["healthCheck"]["active"].is_null();
-    let is_sticky = backend.policy["affinity"]["clientIP"]["ipv4PrefixLength"] == 0 && !shares_table(context, backend);
+    let is_checked = backend.has_active_check();
+    let affinity = backend
+        .policy
+        .affinity
+        .as_ref()
+        .and_then(|affinity| affinity.client_ip.as_ref());
+    let is_sticky = affinity.is_some_and(|client| client.ipv4_prefix_length == 0) && !shares_table(context, backend);
     if !(is_elected || (is_sticky && is_checked)) || backend.depends_on_dialed_port() {
         return;
     }
-    remove(&mut backend.spec, "standby");
-    remove(&mut backend.policy, "affinity");
+    backend.spec.standby = BackendStandby::default();
+    backend.policy.affinity = None;
     backend.affinity_table = None;
-    backend.spec["singleWriter"] = json!({});
+    backend.spec.single_writer = Some(SingleWriter::default());
     let message = if is_elected {
         "this backend gets `singleWriter`, so its route stops while no server is elected, and on a node without a quorum of Guideway nodes"
     } else {
@@ -40,10 +45,4 @@ fn shares_table(context: &Context<'_>, backend: &Backend) -> bool {
         users
     });
     (backend.affinity_table.as_deref()).is_some_and(|table| users.get(table) > Some(&1))
-}
-
-fn remove(object: &mut Value, field: &str) {
-    if let Some(fields) = object.as_object_mut() {
-        fields.remove(field);
-    }
 }

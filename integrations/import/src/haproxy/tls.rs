@@ -1,9 +1,12 @@
 //! TLS termination and re-encryption, and the Secrets and ConfigMaps that they need.
 
-use serde_json::{Value, json};
+use guideway_resources::resource::{
+    BackendTlsValidation, ClientCertificate, ClientTrafficPolicySpec, ReferentReference,
+};
 
 use crate::haproxy::Context;
 use crate::haproxy::options::{Options, Setting, Vocabulary};
+use crate::manifest::Manifest;
 use crate::openssl::Choices;
 use crate::pem;
 use crate::report::Problem;
@@ -20,18 +23,17 @@ const DEFAULT_OPTIONS: Vocabulary = Vocabulary {
 /// The TLS options of a `bind` line.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct Termination {
-    pub(crate) certificate_refs: Vec<Value>,
-    /// Fields of a ClientTrafficPolicy.
-    pub(crate) policy: Value,
-    pub(crate) objects: Vec<Value>,
+    /// The names of the certificates' Secrets.
+    pub(crate) secrets: Vec<String>,
+    pub(crate) policy: ClientTrafficPolicySpec,
+    pub(crate) objects: Vec<Manifest>,
 }
 
 /// The TLS options of a `server` line.
 #[derive(PartialEq, Eq)]
 pub(crate) struct Reencryption {
-    /// `spec.validation` of a BackendTLSPolicy.
-    pub(crate) validation: Value,
-    pub(crate) objects: Vec<Value>,
+    pub(crate) validation: BackendTlsValidation,
+    pub(crate) objects: Vec<Manifest>,
 }
 
 impl Termination {
@@ -50,32 +52,27 @@ impl Termination {
             };
             for path in paths {
                 let name = secret(context, setting.line, &path, &mut tls.objects)?;
-                tls.certificate_refs.push(json!({ "name": name }));
+                tls.secrets.push(name);
             }
         }
-        if tls.certificate_refs.is_empty() {
+        if tls.secrets.is_empty() {
             return Err(Problem::new(ssl.line, "`ssl` needs a certificate; add `crt FILE`"));
         }
-        let fields = choices(context, "bind", ssl.line, options)?.for_clients(context)?;
-        if !fields.is_null() {
-            tls.policy["tls"] = fields;
-        }
+        tls.policy.tls = choices(context, "bind", ssl.line, options)?.for_clients(context)?;
         if let Some(protocols) = options.value("alpn") {
-            tls.policy["tls"]["alpnProtocols"] = json!(protocols.split(',').collect::<Vec<_>>());
+            tls.policy.tls.alpn_protocols = protocols.split(',').map(str::to_owned).collect();
         }
         let verify = options.value("verify").unwrap_or("none");
         match (verify, options.get("ca-file")) {
             ("none", None) => {}
             ("none", Some(file)) => context.warn(file.line, "`ca-file` is not translated without `verify`"),
             ("required" | "optional", Some(file)) => {
-                let mut client = json!({ "caCertificateRefs": [config_map(context, file, &mut tls.objects)?] });
-                if let Some(file) = options.get("crl-file") {
-                    client["crlRefs"] = json!([config_map(context, file, &mut tls.objects)?]);
-                }
-                if verify == "optional" {
-                    client["optional"] = json!(true);
-                }
-                tls.policy["clientCertificate"] = client;
+                let mut reference = |file| config_map(context, file, &mut tls.objects);
+                tls.policy.client_certificate = Some(ClientCertificate {
+                    optional: verify == "optional",
+                    ca_certificate_refs: vec![reference(file)?],
+                    crl_refs: Vec::from_iter(options.get("crl-file").map(reference).transpose()?),
+                });
             }
             (_, None) => return Err(Problem::access(ssl.line, "`verify` without `ca-file`")),
             _ => return Err(Problem::access(ssl.line, &format!("`verify {verify}`"))),
@@ -115,12 +112,11 @@ impl Reencryption {
         }
         choices(context, "server", line, options)?.check_for_endpoints()?;
         let mut objects = Vec::new();
-        let mut validation = json!({ "hostname": hostname.to_ascii_lowercase() });
-        if file.value == "@system-ca" {
-            validation["wellKnownCACertificates"] = json!("System");
-        } else {
-            validation["caCertificateRefs"] = json!([config_map(context, file, &mut objects)?]);
-        }
+        let authority = match file.value {
+            "@system-ca" => None,
+            _ => Some(config_map(context, file, &mut objects)?),
+        };
+        let validation = pem::validation(hostname, authority);
         Ok(Some(Reencryption { validation, objects }))
     }
 }
@@ -220,13 +216,17 @@ pub(crate) fn secret(
     context: &Context<'_>,
     line: usize,
     path: &str,
-    objects: &mut Vec<Value>,
+    objects: &mut Vec<Manifest>,
 ) -> Result<String, Problem> {
     pem::secret(context, line, path, &[path, &format!("{path}.key")], objects)
 }
 
 /// Adds the ConfigMap for a `ca-file` or `crl-file`, and returns a reference to it.
-fn config_map(context: &Context<'_>, file: Setting<'_>, objects: &mut Vec<Value>) -> Result<Value, Problem> {
+fn config_map(
+    context: &Context<'_>,
+    file: Setting<'_>,
+    objects: &mut Vec<Manifest>,
+) -> Result<ReferentReference, Problem> {
     let key = if file.name == "crl-file" { "ca.crl" } else { "ca.crt" };
     pem::config_map(
         context,

@@ -2,10 +2,12 @@
 
 use std::ops::RangeInclusive;
 
+use guideway_resources::resource::GatewayDuration;
+
 use crate::haproxy::Context;
 use crate::haproxy::config::Proxy;
 use crate::report::Problem;
-pub(crate) use crate::units::{FOREVER_MS, HOUR_MS, duration, number, port};
+pub(crate) use crate::units::{FOREVER_MS, HOUR_MS, address, duration, number, port};
 
 /// A time and the line that sets it.
 #[derive(Clone, Copy)]
@@ -40,7 +42,7 @@ impl Time {
     }
 
     /// Clamps the duration to a field's bounds.
-    pub(crate) fn within(self, context: &Context<'_>, bounds_ms: RangeInclusive<u64>) -> String {
+    pub(crate) fn within(self, context: &Context<'_>, bounds_ms: RangeInclusive<u64>) -> GatewayDuration {
         let ms = self.ms.clamp(*bounds_ms.start(), *bounds_ms.end());
         if ms != self.ms {
             let message = format!("{} is out of range; {} is used", duration(self.ms), duration(ms));

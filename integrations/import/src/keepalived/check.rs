@@ -2,7 +2,10 @@
 
 use std::net::IpAddr;
 
-use serde_json::{Value, json};
+use guideway_resources::resource::{
+    ActiveHealthCheck, ActiveHealthCheckType, DnsActiveHealthCheck, EndpointHealthCheck, GatewayDuration, HealthCheck,
+    HealthCheckMatch, HttpActiveHealthCheck, InitialHealthState, SessionsOnDown, TlsActiveHealthCheck,
+};
 
 use super::syntax::{self, is_on};
 use crate::probe;
@@ -27,7 +30,7 @@ pub(super) fn apply(
     backend: &mut Backend,
     sockets: &[(IpAddr, u16)],
 ) -> Result<(), Problem> {
-    let mut shared: Option<Value> = None;
+    let mut shared: Option<HealthCheck> = None;
     let reals = server.all("real_server");
     for (index, endpoint) in backend.endpoints.iter_mut().enumerate() {
         let checkers = reals
@@ -35,7 +38,7 @@ pub(super) fn apply(
             .map(|real| real.all("DNS_CHECK HTTP_GET SMTP_CHECK SSL_GET TCP_CHECK"));
         let (real, checker) = match checkers.unwrap_or_default()[..] {
             [] => {
-                endpoint.check["disabled"] = json!(true);
+                endpoint.check.disabled = true;
                 continue;
             }
             [checker] => (reals[index], checker),
@@ -58,11 +61,11 @@ pub(super) fn apply(
             return Err(Problem::unsupported(ssl.line, "the client certificate of `SSL_GET`"));
         }
         let mut check = Scope([checker, real, server]).check()?;
-        let digest = |check: &Value| check["active"]["http"].get("expectedMD5").cloned();
-        if let Some((own, first)) = digest(&check).zip(shared.as_ref().and_then(digest))
+        if let Some(own) = digest(&mut check)
+            && let Some(first) = shared.as_mut().and_then(digest)
             && own != first
         {
-            (endpoint.check["expectedMD5"], check["active"]["http"]["expectedMD5"]) = (own, first);
+            endpoint.check.expected_md5 = Some(std::mem::replace(own, first.clone()));
         }
         if *shared.get_or_insert_with(|| check.clone()) != check {
             return Err(Problem::new(
@@ -79,24 +82,28 @@ pub(super) fn apply(
             let is_own = endpoint.port == Port::Fixed(port)
                 || (endpoint.port == Port::Offset(0) && sockets.iter().all(|socket| socket.1 == port));
             if !is_own {
-                endpoint.check["port"] = json!(port);
+                endpoint.check.port = Some(port);
             }
         }
         if let Some(address) = checker
             .last("connect_ip")
             .filter(|address| address.value() != endpoint.host)
         {
-            endpoint.check["ip"] = json!(address.value());
+            endpoint.check.ip = Some(units::address(address.line, address.value())?);
         }
     }
     match shared {
-        Some(check) => backend.set_check(&check),
+        Some(check) => backend.set_check(check),
         None => backend
             .endpoints
             .iter_mut()
-            .for_each(|endpoint| endpoint.check = Value::Null),
+            .for_each(|endpoint| endpoint.check = EndpointHealthCheck::default()),
     }
     Ok(())
+}
+
+fn digest(check: &mut HealthCheck) -> Option<&mut String> {
+    check.active.as_mut()?.http.as_mut()?.expected_md5.as_mut()
 }
 
 impl Scope<'_> {
@@ -104,17 +111,17 @@ impl Scope<'_> {
         self.0.iter().find_map(|block| block.last(names))
     }
 
-    fn duration(&self, name: &str, default_ms: u64) -> Result<String, Problem> {
+    fn duration(&self, name: &str, default_ms: u64) -> Result<GatewayDuration, Problem> {
         let ms = self.get(name).map(syntax::time_ms).transpose()?;
         Ok(units::duration(ms.unwrap_or(default_ms).clamp(20, HOUR_MS)))
     }
 
     /// `spec.healthCheck`, with the defaults of keepalived.conf(5).
-    fn check(&self) -> Result<Value, Problem> {
+    fn check(&self) -> Result<HealthCheck, Problem> {
         let checker = self.0[0];
         let interval_ms = self.get("delay_loop").map_or(Ok(60_000), syntax::time_ms)?;
         let (mut active, retries, retry_ms) = match checker.name() {
-            "TCP_CHECK" => (json!({ "type": "TCP" }), 1, 1000),
+            "TCP_CHECK" => (probe::of_type(ActiveHealthCheckType::TCP), 1, 1000),
             "SMTP_CHECK" => {
                 let hello = format!(
                     "HELO {}",
@@ -122,11 +129,7 @@ impl Scope<'_> {
                         .last("helo_name")
                         .map_or("smtpchecker.keepalived.org", Node::value)
                 );
-                (
-                    json!({ "type": "TCP", "tcp": { "steps": probe::smtp_steps(&hello) } }),
-                    1,
-                    1000,
-                )
+                (probe::of_steps(probe::smtp_steps(&hello)), 1, 1000)
             }
             "DNS_CHECK" => {
                 if let Some(record) = checker
@@ -138,9 +141,10 @@ impl Scope<'_> {
                         "a DNS check of another type than SOA",
                     ));
                 }
-                let mut active = json!({ "type": "DNS" });
+                let mut active = probe::of_type(ActiveHealthCheckType::DNS);
                 if let Some(name) = checker.last("name").filter(|name| name.value() != ".") {
-                    active["dns"]["name"] = json!(name.value().trim_end_matches('.'));
+                    let name = Some(name.value().trim_end_matches('.').to_owned());
+                    active.dns = Some(DnsActiveHealthCheck { name });
                 }
                 (active, 3, interval_ms)
             }
@@ -153,23 +157,27 @@ impl Scope<'_> {
                 "retry"
             })
             .map_or(Ok(retries), |retry| units::number(retry.line, retry.value()))?;
-        active["interval"] = json!(self.duration("delay_loop", 60_000)?);
-        active["retryInterval"] = json!(self.duration("delay_before_retry", retry_ms)?);
-        active["timeout"] = json!(self.duration("connect_timeout", 5000)?);
-        active["unhealthyThreshold"] = json!(retries.saturating_add(1));
-        active["healthyThreshold"] = json!(1);
+        active.interval = Some(self.duration("delay_loop", 60_000)?);
+        active.retry_interval = Some(self.duration("delay_before_retry", retry_ms)?);
+        active.timeout = Some(self.duration("connect_timeout", 5000)?);
+        active.unhealthy_threshold = Some(retries.saturating_add(1));
+        active.healthy_threshold = Some(1);
         if is_on(self.get("alpha")) {
-            active["initialState"] = json!("Down");
+            active.initial_state = InitialHealthState::Down;
         }
-        let mut check = json!({ "active": active, "panicThreshold": 0 });
+        let mut check = HealthCheck {
+            active: Some(active),
+            panic_threshold: Some(0),
+            ..HealthCheck::default()
+        };
         // Otherwise keepalived removes a failed server from IPVS, which then drops the packets of its connections.
         if !is_on(self.get("inhibit_on_failure")) {
-            check["sessionsOnDown"] = json!("Close");
+            check.sessions_on_down = SessionsOnDown::Close;
         }
         Ok(check)
     }
 
-    fn http(&self) -> Result<Value, Problem> {
+    fn http(&self) -> Result<ActiveHealthCheck, Problem> {
         let checker = self.0[0];
         let [url] = checker.all("url")[..] else {
             return Err(Problem::unsupported(
@@ -177,15 +185,20 @@ impl Scope<'_> {
                 "a checker without exactly one `url`",
             ));
         };
-        let mut http = json!({ "path": url.last("path").map_or("/", Node::value) });
+        let mut http = HttpActiveHealthCheck {
+            path: Some(url.last("path").map_or("/", Node::value).to_owned()),
+            ..HttpActiveHealthCheck::default()
+        };
         for setting in &url.children {
             match setting.name() {
                 "path" | "status_code" | "virtualhost" | "regex_no_match" => {}
                 "regex" => {
-                    http["expect"] =
-                        json!([{ "regex": setting.value(), "invert": url.last("regex_no_match").is_some() }])
+                    http.expect = vec![HealthCheckMatch {
+                        invert: url.last("regex_no_match").is_some(),
+                        ..probe::regex(setting.value())
+                    }];
                 }
-                "digest" => http["expectedMD5"] = json!(setting.value()),
+                "digest" => http.expected_md5 = Some(setting.value().to_owned()),
                 other => return Err(Problem::unsupported(setting.line, &format!("`{other}`"))),
             }
         }
@@ -205,16 +218,17 @@ impl Scope<'_> {
                 "`status_code` needs statuses or ranges from 100 to 599",
             ));
         }
-        let host = url.last("virtualhost").or(self.get("virtualhost")).map(Node::value);
-        if let Some(host) = host {
-            http["hostname"] = json!(host);
-        }
-        let mut active = json!({ "type": "HTTP", "http": http });
+        let host = url.last("virtualhost").or(self.get("virtualhost"));
+        http.hostname = host.map(|host| host.value().to_owned());
+        let mut active = probe::of_type(ActiveHealthCheckType::HTTP);
         if checker.name() == "SSL_GET" {
-            active["tls"] = host
-                .filter(|_| is_on(checker.last("enable_sni")))
-                .map_or(json!({}), |host| json!({ "hostname": host }));
+            let mut tls = TlsActiveHealthCheck::default();
+            if is_on(checker.last("enable_sni")) {
+                tls.hostname.clone_from(&http.hostname);
+            }
+            active.tls = Some(tls);
         }
+        active.http = Some(http);
         Ok(active)
     }
 }

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use guideway_resources::resource::{AddressRange, PoolPurpose};
 use ipnet::IpNet;
-use serde_json::json;
 
 use crate::Format;
 use crate::report::Report;
@@ -55,11 +55,11 @@ pub(super) fn apply(report: &Report<'_>, root: &Node, config: &mut Config) {
         }
     }
     for pool in config.pools.iter_mut().filter(|pool| pool.format == Format::Keepalived) {
-        let addresses: Vec<IpAddr> = serde_json::from_value(pool.spec["addresses"].clone()).unwrap_or_default();
+        let addresses: Vec<IpAddr> = pool.spec.addresses.iter().map(AddressRange::first).collect();
         if addresses.iter().any(|address| gateways.contains(address))
             && !addresses.iter().any(|address| listening.contains(address))
         {
-            pool.spec["purpose"] = json!("Source");
+            pool.spec.purpose = PoolPurpose::Source;
             for address in &addresses {
                 config.floating.remove(address);
             }
@@ -70,7 +70,7 @@ pub(super) fn apply(report: &Report<'_>, root: &Node, config: &mut Config) {
 fn nat_servers(service: &Service) -> impl Iterator<Item = IpAddr> {
     let backends = service.backends.values();
     let endpoints = backends
-        .filter(|backend| backend.policy["forwarding"]["preserveClientAddress"] == true)
+        .filter(|backend| backend.policy.forwarding.preserve_client_address)
         .flat_map(|backend| &backend.endpoints);
     endpoints.filter_map(|endpoint| endpoint.host.parse().ok())
 }

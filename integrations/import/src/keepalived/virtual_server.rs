@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 
-use serde_json::{Value, json};
+use guideway_resources::resource::{
+    Authorization, ClientTrafficPolicySpec, Failback, ForwardingMode, LoadBalancerType,
+};
 
 use super::{check, syntax};
 use crate::Format;
@@ -27,7 +30,7 @@ pub(super) fn translate(
     report: &Report<'_>,
     root: &Node,
     server: &Node,
-    acl: Option<&Value>,
+    acl: Option<&Authorization>,
 ) -> Result<Service, Problem> {
     syntax::check_keywords(report, server, TRANSLATED, DROPPED)?;
     let blocks = server.all("real_server").into_iter().chain([server]);
@@ -106,15 +109,21 @@ fn is_udp(report: &Report<'_>, server: &Node) -> Result<bool, Problem> {
     }
 }
 
-fn client_policy(server: &Node, is_direct: bool, acl: Option<&Value>) -> Result<Value, Problem> {
-    match acl {
-        Some(acl) => Ok(json!({ "authorization": acl })),
-        None if is_direct => Err(Problem::new(
+fn client_policy(
+    server: &Node,
+    is_direct: bool,
+    acl: Option<&Authorization>,
+) -> Result<ClientTrafficPolicySpec, Problem> {
+    if is_direct && acl.is_none() {
+        return Err(Problem::new(
             server.line,
             "the host's firewall applies to IPVS, but not to DirectReturn; name the clients with --allow CIDR, or use --allow any",
-        )),
-        None => Ok(Value::Null),
+        ));
     }
+    Ok(ClientTrafficPolicySpec {
+        authorization: acl.cloned().map(Arc::new),
+        ..ClientTrafficPolicySpec::default()
+    })
 }
 
 /// The addresses and ports of the server, or of its group.
@@ -175,14 +184,14 @@ fn forwarding(report: &Report<'_>, server: &Node, backend: &mut Backend) -> Resu
         .map_or((server.line, "NAT"), |kind| (kind.line, kind.value()));
     let mode = match method {
         // Unlike the mode NAT, Auto keeps to the host's firewall, as IPVS does.
-        "NAT" => "Auto",
-        "DR" => "DirectReturn",
+        "NAT" => ForwardingMode::Auto,
+        "DR" => ForwardingMode::DirectReturn,
         "nat" | "dr" | "tun" => {
             let message = format!(
                 "keepalived knows only upper-case methods and uses NAT in place of {method}, and so does the import"
             );
             report.warn(line, message);
-            "Auto"
+            ForwardingMode::Auto
         }
         other => {
             return Err(Problem::new(
@@ -191,10 +200,8 @@ fn forwarding(report: &Report<'_>, server: &Node, backend: &mut Backend) -> Resu
             ));
         }
     };
-    backend.policy["forwarding"]["mode"] = json!(mode);
-    if mode == "Auto" {
-        backend.policy["forwarding"]["preserveClientAddress"] = json!(true);
-    }
+    backend.policy.forwarding.mode = mode;
+    backend.policy.forwarding.preserve_client_address = mode == ForwardingMode::Auto;
     Ok(method == "DR")
 }
 
@@ -222,7 +229,7 @@ fn real_servers(report: &Report<'_>, server: &Node, backend: &mut Backend) -> Re
     }
     // keepalived removes the sorry server, and with it its connections, when a real server returns.
     if server.last("sorry_server").is_some() && server.last("sorry_server_inhibit").is_none() {
-        backend.spec["standby"]["failback"] = json!("Close");
+        backend.spec.standby.failback = Failback::Close;
     }
     if backend.endpoints.iter().any(Endpoint::is_loopback) {
         return Err(Problem::new(
@@ -253,13 +260,13 @@ fn scheduler(report: &Report<'_>, server: &Node, backend: &mut Backend) -> Resul
         }
     }
     let algorithm = match name {
-        "rr" | "wrr" => "RoundRobin",
-        "lc" | "wlc" => "LeastConnections",
+        "rr" | "wrr" => LoadBalancerType::RoundRobin,
+        "lc" | "wlc" => LoadBalancerType::LeastConnections,
         "sh" | "mh" => {
             if server.last(&format!("{name}-port")).is_none() {
                 backend.set_affinity();
             }
-            "Maglev"
+            LoadBalancerType::Maglev
         }
         "fo" => {
             // The highest weight wins. The kernel lists the server that was added last first.
@@ -268,7 +275,7 @@ fn scheduler(report: &Report<'_>, server: &Node, backend: &mut Backend) -> Resul
                 .endpoints
                 .sort_by_key(|endpoint| (endpoint.is_backup, std::cmp::Reverse(endpoint.weight)));
             backend.use_in_order();
-            "RoundRobin"
+            LoadBalancerType::RoundRobin
         }
         other if is_one_of(other, "dh lblc lblcr nq ovf sed twos") => {
             return Err(Problem::unsupported(line, &format!("the scheduler {other}")));
@@ -278,10 +285,10 @@ fn scheduler(report: &Report<'_>, server: &Node, backend: &mut Backend) -> Resul
                 line,
                 format!("keepalived uses wlc in place of the unknown scheduler {other}, and so does the import"),
             );
-            "LeastConnections"
+            LoadBalancerType::LeastConnections
         }
     };
-    backend.policy["loadBalancer"]["type"] = json!(algorithm);
+    backend.set_algorithm(algorithm);
     Ok(())
 }
 
@@ -297,9 +304,8 @@ fn persistence(server: &Node, backend: &mut Backend) -> Result<(), Problem> {
     if ms == 0 {
         return Ok(());
     }
-    backend.set_affinity();
-    let client = &mut backend.policy["affinity"]["clientIP"];
-    client["timeout"] = json!(units::duration(ms));
+    let client = backend.set_affinity();
+    client.timeout = Some(units::duration(ms));
     if let Some(mask) = server.last("persistence_granularity") {
         match mask
             .value()
@@ -307,8 +313,10 @@ fn persistence(server: &Node, backend: &mut Backend) -> Result<(), Problem> {
             .ok()
             .and_then(|mask| ipnet::ipv4_mask_to_prefix(mask).ok())
         {
-            Some(length) => client["ipv4PrefixLength"] = json!(length),
-            None => client["ipv6PrefixLength"] = json!(units::number(mask.line, mask.value())?),
+            Some(length) => client.ipv4_prefix_length = length,
+            None => {
+                client.ipv6_prefix_length = u8::try_from(units::number(mask.line, mask.value())?).unwrap_or(u8::MAX)
+            }
         }
     }
     Ok(())
@@ -328,11 +336,11 @@ fn idle_timeout(root: &Node, is_udp: bool, backend: &mut Backend) -> Result<(), 
                 .unwrap_or(seconds);
         }
     }
-    let parent = if is_udp {
-        &mut backend.policy["udp"]
+    let timeout = Some(units::duration(u64::from(seconds) * 1000));
+    if is_udp {
+        backend.policy.udp.idle_timeout = timeout;
     } else {
-        &mut backend.policy["timeout"]["tcp"]
-    };
-    parent["idleTimeout"] = json!(units::duration(u64::from(seconds) * 1000));
+        backend.policy.timeout.tcp.idle_timeout = timeout;
+    }
     Ok(())
 }

@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use serde_json::json;
-
 use crate::Format;
 use crate::report::{Problem, Report, is_one_of};
 use crate::service::{Config, Pool};
@@ -62,10 +60,8 @@ pub(super) fn translate(report: &Report<'_>, instance: &Node, config: &mut Confi
         if addresses.is_empty() {
             continue;
         }
-        let mut spec = json!({ "addresses": addresses.keys().collect::<Vec<_>>(), "autoAssign": false });
-        if let Some(interface) = interface {
-            spec["interface"] = json!(interface);
-        }
+        let mut spec = Pool::spec_for(addresses.keys());
+        spec.interface = interface.map(str::to_owned);
         config.floating.append(&mut addresses);
         config.pools.push(Pool {
             format: Format::Keepalived,

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use guideway_resources::resource::AddressRange;
 use ipnet::IpNet;
 
 use super::documents::Resource;
@@ -12,7 +13,7 @@ use crate::report::Problem;
 const MAX_RANGES: usize = 256;
 
 /// The ranges, without the addresses that end in .0 and .255 if the pool avoids them.
-pub(super) fn ranges(pool: &Resource) -> Result<Vec<String>, Problem> {
+pub(super) fn ranges(pool: &Resource) -> Result<Vec<AddressRange>, Problem> {
     let mut ranges = Vec::new();
     for entry in items(&pool.spec["addresses"]) {
         let entry = text(entry).replace(' ', "");
@@ -46,5 +47,7 @@ pub(super) fn ranges(pool: &Resource) -> Result<Vec<String>, Problem> {
             ));
         }
     }
-    Ok(ranges)
+    let parsed = ranges.into_iter().map(AddressRange::try_from);
+    let parsed: Result<_, _> = parsed.collect();
+    parsed.map_err(|error| Problem::new(pool.line, error.to_string()))
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use guideway_resources::resource::{ClientProxyProtocol, ClientTrafficPolicySpec};
 use ipnet::IpNet;
-use serde_json::{Value, json};
 
 use super::Scope;
 use crate::acl::{self, Acl};
@@ -12,8 +12,8 @@ use crate::tree::Node;
 use crate::units;
 
 /// The fields of a ClientTrafficPolicy that admit and limit clients.
-pub(super) fn policy(scope: &Scope<'_>, has_ipv6: bool, is_udp: bool) -> Result<Value, Problem> {
-    let mut policy = Value::Null;
+pub(super) fn policy(scope: &Scope<'_>, has_ipv6: bool, is_udp: bool) -> Result<ClientTrafficPolicySpec, Problem> {
+    let mut policy = ClientTrafficPolicySpec::default();
     let mut rules = Vec::new();
     for rule in scope.all("allow deny") {
         rules.extend(
@@ -29,9 +29,7 @@ pub(super) fn policy(scope: &Scope<'_>, has_ipv6: bool, is_udp: bool) -> Result<
             .find(|(network, _)| network.contains(&source))
             .is_none_or(|(_, allows)| *allows)
     });
-    if !acl.allows_all() {
-        policy["authorization"] = acl.authorization();
-    }
+    policy.authorization = acl.authorization();
     for limit in scope
         .all("limit_conn")
         .into_iter()
@@ -42,32 +40,36 @@ pub(super) fn policy(scope: &Scope<'_>, has_ipv6: bool, is_udp: bool) -> Result<
         let zone = zones
             .into_iter()
             .find(|zone| zone.args().iter().any(|word| word.starts_with(&prefix)));
+        let limits = &mut policy.connection.connection_limit;
         let field = match zone.map(Node::value) {
-            Some("$binary_remote_addr" | "$remote_addr") if !is_udp => "perClient",
-            Some("$server_port") if !is_udp => "value",
+            Some("$binary_remote_addr" | "$remote_addr") if !is_udp => &mut limits.per_client,
+            Some("$server_port") if !is_udp => &mut limits.value,
             _ => return Err(Problem::access(limit.line, "this `limit_conn`")),
         };
         let count = units::number(limit.line, limit.args().get(1).unwrap_or(&""))?;
-        let slot = &mut policy["connection"]["connectionLimit"][field];
-        *slot = json!(slot.as_u64().unwrap_or(u64::MAX).min(count.into()));
+        *field = Some(field.map_or(count, |earlier| earlier.min(count)));
     }
     Ok(policy)
 }
 
 /// `proxyProtocol` of a listener. nginx reads every peer's header, and believes only those of `set_real_ip_from`.
-pub(super) fn proxy_protocol(scope: &Scope<'_>, uses_address: bool) -> Result<Value, Problem> {
+pub(super) fn proxy_protocol(scope: &Scope<'_>, uses_address: bool) -> Result<ClientProxyProtocol, Problem> {
     let mut trusted = Vec::new();
     for peer in scope.all("set_real_ip_from") {
         trusted.extend(networks(peer)?.iter().map(IpNet::to_string));
     }
-    if trusted.is_empty() && !uses_address {
-        return Ok(json!({ "trustedCIDRs": ["0.0.0.0/0", "::/0"] }));
-    }
-    if trusted.is_empty() {
+    let ignore_untrusted = !trusted.is_empty() || uses_address;
+    if !ignore_untrusted {
+        trusted = vec!["0.0.0.0/0".to_owned(), "::/0".to_owned()];
+    } else if trusted.is_empty() {
         // The list must not be empty, and no peer has this address.
         trusted.push("0.0.0.0/32".to_owned());
     }
-    Ok(json!({ "trustedCIDRs": trusted, "ignoreUntrusted": true }))
+    Ok(ClientProxyProtocol {
+        trusted_cidrs: trusted,
+        ignore_untrusted,
+        ..ClientProxyProtocol::default()
+    })
 }
 
 fn networks(rule: &Node) -> Result<Vec<IpNet>, Problem> {

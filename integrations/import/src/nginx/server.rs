@@ -5,7 +5,7 @@ use std::collections::btree_map::Entry;
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::RangeInclusive;
 
-use serde_json::json;
+use guideway_resources::resource::{ClientTrafficPolicySpec, PortRange, TcpKeepalive};
 
 use super::{Scope, access, is_parameter, map, syntax, tls, upstream};
 use crate::Format;
@@ -38,7 +38,10 @@ pub(super) fn translate(scope: &Scope<'_>, title: &str) -> Result<Service, Probl
         for ports in service::port_ranges(listen.line, listen.ports.clone(), is_uniform)? {
             let mut listener = listener(scope, &listen, pass, *ports.start(), &mut backends)?;
             if ports.len() > 1 {
-                listener.policy["portRange"] = json!({ "start": ports.start(), "end": ports.end() });
+                listener.policy.port_range = Some(PortRange {
+                    start: *ports.start(),
+                    end: *ports.end(),
+                });
             }
             listeners.push(listener);
         }
@@ -77,7 +80,7 @@ fn listener(
         policy: access::policy(scope, listen.has_ipv6 || has_header, is_udp)?,
         ..Listener::default()
     };
-    let mut uses_address = !listener.policy.is_null() || scope.is_on("proxy_protocol");
+    let mut uses_address = listener.policy != ClientTrafficPolicySpec::default() || scope.is_on("proxy_protocol");
     for (name, target) in map::targets(scope, pass, port, is_terminated)? {
         let key = format!("{target} {is_udp}");
         let backend = match backends.entry(key.clone()) {
@@ -103,20 +106,19 @@ fn listener(
             ));
         }
         if default.is_some() || listener.routes.contains_key(PLAINTEXT_HOSTNAME) {
-            listener.policy["tls"]["plaintextHostname"] = json!(PLAINTEXT_HOSTNAME);
+            listener.policy.tls.plaintext_hostname = Some(PLAINTEXT_HOSTNAME.to_owned());
         }
         listener.protocol = Protocol::Passthrough;
-        listener.policy["timeout"]["tls"]["handshakeTimeout"] =
-            json!(scope.duration("preread_timeout", "30s", HOUR_MS)?);
+        listener.policy.timeout.tls.handshake_timeout = Some(scope.duration("preread_timeout", "30s", HOUR_MS)?);
     }
     if is_terminated {
         tls::terminate(scope, listen.line, &mut listener)?;
     }
     if has_header {
-        listener.policy["proxyProtocol"] = access::proxy_protocol(scope, uses_address)?;
+        listener.policy.proxy_protocol = Some(access::proxy_protocol(scope, uses_address)?);
     }
     if listen.flags.contains(&"so_keepalive") && !is_udp {
-        listener.policy["tcpKeepalive"] = json!({});
+        listener.policy.tcp_keepalive = Some(TcpKeepalive::default());
     }
     Ok(listener)
 }

@@ -1,6 +1,6 @@
 //! TLS termination and re-encryption.
 
-use serde_json::json;
+use guideway_resources::resource::ClientCertificate;
 
 use super::Scope;
 use crate::openssl::Choices;
@@ -18,11 +18,8 @@ pub(super) fn terminate(scope: &Scope<'_>, line: usize, listener: &mut Listener)
             "`ssl` needs `ssl_certificate` and `ssl_certificate_key` in pairs",
         ));
     }
-    let fields = choices(scope, "ssl", line).for_clients(scope.report)?;
-    if !fields.is_null() {
-        listener.policy["tls"] = fields;
-    }
-    let mut references = Vec::new();
+    listener.policy.tls = choices(scope, "ssl", line).for_clients(scope.report)?;
+    let mut secrets = Vec::new();
     for (certificate, key) in certificates.into_iter().zip(keys) {
         let name = pem::secret(
             scope.report,
@@ -31,13 +28,12 @@ pub(super) fn terminate(scope: &Scope<'_>, line: usize, listener: &mut Listener)
             &[key.value()],
             &mut listener.objects,
         )?;
-        references.push(json!({ "name": name }));
+        secrets.push(name);
     }
-    listener.protocol = Protocol::Terminate(references);
-    listener.policy["timeout"]["tls"]["handshakeTimeout"] =
-        json!(scope.duration("ssl_handshake_timeout", "60s", HOUR_MS)?);
+    listener.protocol = Protocol::Terminate(secrets);
+    listener.policy.timeout.tls.handshake_timeout = Some(scope.duration("ssl_handshake_timeout", "60s", HOUR_MS)?);
     if let Some(alpn) = scope.last("ssl_alpn") {
-        listener.policy["tls"]["alpnProtocols"] = json!(alpn.args());
+        listener.policy.tls.alpn_protocols = alpn.args().into_iter().map(str::to_owned).collect();
     }
     let Some(verify) = scope.last("ssl_verify_client").filter(|verify| verify.value() != "off") else {
         return Ok(());
@@ -48,12 +44,16 @@ pub(super) fn terminate(scope: &Scope<'_>, line: usize, listener: &mut Listener)
     check_depth(scope, "ssl_verify_depth")?;
     let mut reference =
         |file: &Node, key: &str| pem::config_map(scope.report, file.line, file.value(), key, &mut listener.objects);
-    let mut client =
-        json!({ "caCertificateRefs": [reference(authority, "ca.crt")?], "optional": verify.value() == "optional" });
-    if let Some(list) = scope.last("ssl_crl") {
-        client["crlRefs"] = json!([reference(list, "ca.crl")?]);
-    }
-    listener.policy["clientCertificate"] = client;
+    listener.policy.client_certificate = Some(ClientCertificate {
+        optional: verify.value() == "optional",
+        ca_certificate_refs: vec![reference(authority, "ca.crt")?],
+        crl_refs: Vec::from_iter(
+            scope
+                .last("ssl_crl")
+                .map(|list| reference(list, "ca.crl"))
+                .transpose()?,
+        ),
+    });
     Ok(())
 }
 
@@ -84,7 +84,7 @@ pub(super) fn reencrypt(scope: &Scope<'_>, target: &str, backend: &mut Backend) 
         "ca.crt",
         &mut backend.objects,
     )?;
-    backend.tls = Some(json!({ "hostname": hostname.to_ascii_lowercase(), "caCertificateRefs": [reference] }));
+    backend.tls = Some(pem::validation(hostname, Some(reference)));
     Ok(())
 }
 

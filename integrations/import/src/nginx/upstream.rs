@@ -1,10 +1,12 @@
 //! `upstream` blocks, and the `proxy_*` directives that apply to them.
 
-use serde_json::{Value, json};
+use guideway_resources::resource::{
+    BackendProxyVersion, LoadBalancerType, PassiveHealthCheck, TcpKeepalive, UdpBalancing, UdpMode,
+};
 
 use super::{Scope, is_parameter, syntax, tls};
 use crate::report::Problem;
-use crate::service::{Backend, Endpoint, Port};
+use crate::service::{Backend, Endpoint, Port, UNLIMITED};
 use crate::tree::Node;
 use crate::units::{self, FOREVER_MS, HOUR_MS};
 
@@ -18,7 +20,7 @@ pub(super) fn backend(scope: &Scope<'_>, line: usize, target: &str, is_udp: bool
         name: target.to_owned(),
         ..Backend::default()
     };
-    backend.policy["loadBalancer"]["type"] = json!("RoundRobin");
+    backend.set_algorithm(LoadBalancerType::RoundRobin);
     match scope.stream.named("upstream", target).next() {
         Some(upstream) => {
             upstream.check_children(
@@ -33,25 +35,23 @@ pub(super) fn backend(scope: &Scope<'_>, line: usize, target: &str, is_udp: bool
         None => backend.endpoints.push(endpoint(line, target)?),
     }
     check_untranslated(scope, target, &backend)?;
-    let idle = json!(scope.duration("proxy_timeout", "10m", FOREVER_MS)?);
+    let idle = Some(scope.duration("proxy_timeout", "10m", FOREVER_MS)?);
     if is_udp {
-        backend.policy["udp"]["idleTimeout"] = idle;
+        backend.policy.udp.idle_timeout = idle;
         datagrams(scope, &mut backend)?;
         return Ok(backend);
     }
-    backend.policy["timeout"]["tcp"] =
-        json!({ "connectTimeout": scope.duration("proxy_connect_timeout", "60s", HOUR_MS)?, "idleTimeout": idle });
+    let timeouts = &mut backend.policy.timeout.tcp;
+    timeouts.connect_timeout = Some(scope.duration("proxy_connect_timeout", "60s", HOUR_MS)?);
+    timeouts.idle_timeout = idle;
     if !scope.is_on("proxy_half_close") {
-        for field in ["clientFinTimeout", "endpointFinTimeout"] {
-            backend.policy["timeout"]["tcp"][field] = json!("0s");
-        }
+        timeouts.client_fin_timeout = Some(units::duration(0));
+        timeouts.endpoint_fin_timeout = Some(units::duration(0));
     }
     if scope.is_on("proxy_protocol") {
-        backend.policy["proxyProtocol"]["version"] = json!("V1");
+        backend.set_proxy_protocol(BackendProxyVersion::V1);
     }
-    if scope.is_on("proxy_socket_keepalive") {
-        backend.policy["tcpKeepalive"] = json!({});
-    }
+    backend.policy.tcp_keepalive = scope.is_on("proxy_socket_keepalive").then(TcpKeepalive::default);
     tls::reencrypt(scope, target, &mut backend)?;
     Ok(backend)
 }
@@ -150,7 +150,7 @@ fn servers(upstream: &Node, limit_factor: u32, backend: &mut Backend) -> Result<
             endpoint.weight = 0;
         }
         backend.endpoints.push(endpoint);
-        limits.push(limit_factor.saturating_mul(max_conns).min(i32::MAX.unsigned_abs()));
+        limits.push(limit_factor.saturating_mul(max_conns).min(UNLIMITED));
         checks.push((max_fails > 0 && fail_timeout_ms > 0).then_some((max_fails, fail_timeout_ms)));
     }
     if backend.endpoints.iter().all(|endpoint| endpoint.weight == 0) {
@@ -160,32 +160,37 @@ fn servers(upstream: &Node, limit_factor: u32, backend: &mut Backend) -> Result<
         ));
     }
     if backend.set_limits(&limits) {
-        if backend.endpoints.iter().any(|endpoint| endpoint.is_backup) {
-            backend.spec["standby"]["overflow"] = json!(true);
-        }
-        backend.policy["circuitBreaker"]["maxPendingRequests"] = json!(0);
+        backend.spec.standby.overflow = backend.endpoints.iter().any(|endpoint| endpoint.is_backup);
+        backend
+            .policy
+            .circuit_breaker
+            .get_or_insert_default()
+            .max_pending_requests = Some(0);
     }
     // nginx never ejects a lone server.
     if let Some(shared) = checks.iter().flatten().next().filter(|_| checks.len() > 1) {
-        backend.spec["healthCheck"]["passive"] = passive(*shared);
+        backend.spec.health_check.get_or_insert_default().passive = Some(passive(*shared));
         for (endpoint, own) in backend
             .endpoints
             .iter_mut()
             .zip(&checks)
             .filter(|(_, own)| **own != Some(*shared))
         {
-            endpoint.check["passive"] = passive(own.unwrap_or((MAX_FAILURES, shared.1)));
+            endpoint.check.passive = Some(passive(own.unwrap_or((MAX_FAILURES, shared.1))));
         }
     }
     Ok(())
 }
 
-fn passive((max_fails, fail_timeout_ms): (u32, u64)) -> Value {
-    let time = units::duration(fail_timeout_ms);
-    json!({
-        "consecutiveLocalOriginFailures": max_fails, "ignoreResets": true,
-        "baseEjectionTime": time, "maxEjectionTime": time, "maxEjectionPercent": 100,
-    })
+fn passive((max_fails, fail_timeout_ms): (u32, u64)) -> PassiveHealthCheck {
+    PassiveHealthCheck {
+        consecutive_local_origin_failures: Some(max_fails),
+        ignore_resets: true,
+        base_ejection_time: Some(units::duration(fail_timeout_ms)),
+        max_ejection_time: Some(units::duration(fail_timeout_ms)),
+        max_ejection_percent: Some(100),
+        ..PassiveHealthCheck::default()
+    }
 }
 
 fn balance(upstream: &Node, backend: &mut Backend) -> Result<(), Problem> {
@@ -197,12 +202,12 @@ fn balance(upstream: &Node, backend: &mut Backend) -> Result<(), Problem> {
         .replace(['{', '}', ':', '_', ' '], "")
         .replace("$binary", "$");
     let algorithm = match (method.name(), key.as_str()) {
-        ("least_conn", _) | ("random", "two") => "LeastConnections",
-        ("random", "") | ("hash", "$remoteaddr$remoteport") => "Maglev",
+        ("least_conn", _) | ("random", "two") => LoadBalancerType::LeastConnections,
+        ("random", "") | ("hash", "$remoteaddr$remoteport") => LoadBalancerType::Maglev,
         ("hash", "$remoteaddr") => {
             backend.set_affinity();
             backend.affinity_table = Some(upstream.value().to_owned());
-            "Maglev"
+            LoadBalancerType::Maglev
         }
         _ => {
             return Err(Problem::unsupported(
@@ -211,7 +216,7 @@ fn balance(upstream: &Node, backend: &mut Backend) -> Result<(), Problem> {
             ));
         }
     };
-    backend.policy["loadBalancer"]["type"] = json!(algorithm);
+    backend.set_algorithm(algorithm);
     Ok(())
 }
 
@@ -222,19 +227,19 @@ fn datagrams(scope: &Scope<'_>, backend: &mut Backend) -> Result<(), Problem> {
             "the PROXY protocol version 1 over UDP",
         ));
     }
-    let udp = &mut backend.policy["udp"];
+    let udp = &mut backend.policy.udp;
     if let Some(responses) = scope.last("proxy_responses") {
         match units::number(responses.line, responses.value())? {
-            0 => udp["mode"] = json!("OneWay"),
-            count => udp["expectedReplies"] = json!(count),
+            0 => udp.mode = Some(UdpMode::OneWay),
+            count => udp.expected_replies = Some(count),
         }
     }
     // With `proxy_responses 0`, each datagram ends its session.
-    let mut is_per_datagram = udp["mode"] == "OneWay";
+    let is_per_datagram = udp.mode == Some(UdpMode::OneWay);
     if let Some(requests) = scope.last("proxy_requests") {
         match requests.value() {
             "0" => {}
-            "1" if is_per_datagram || udp["expectedReplies"] == 1 => {}
+            "1" if is_per_datagram || udp.expected_replies == Some(1) => {}
             _ => {
                 return Err(Problem::unsupported(
                     requests.line,
@@ -243,12 +248,14 @@ fn datagrams(scope: &Scope<'_>, backend: &mut Backend) -> Result<(), Problem> {
             }
         }
     }
-    is_per_datagram &= backend.policy["loadBalancer"]["type"] == "RoundRobin";
-    if is_per_datagram {
-        backend.policy["udp"]["balancing"] = json!("PerDatagram");
-        if let Some(policy) = backend.policy.as_object_mut() {
-            policy.shift_remove("loadBalancer");
-        }
+    let algorithm = backend
+        .policy
+        .load_balancer
+        .as_ref()
+        .map(|balancer| balancer.load_balancer_type);
+    if is_per_datagram && algorithm == Some(LoadBalancerType::RoundRobin) {
+        udp.balancing = Some(UdpBalancing::PerDatagram);
+        backend.policy.load_balancer = None;
     }
     Ok(())
 }

@@ -141,12 +141,13 @@ fn only_a_shared_stick_table_becomes_an_affinity_group() {
          listen c\nbind :3\nbalance source\nserver a 10.0.0.1:3\n",
     );
     let affinity = |name: &str| spec(&import, "BackendTrafficPolicy", name)["affinity"].clone();
-    let shared = json!({"type": "ClientIP", "clientIP": {"ipv6PrefixLength": 128, "timeout": "30m", "group": "a"}});
+    let shared = json!({"type": "ClientIP", "replication": "OnChange",
+        "clientIP": {"ipv4PrefixLength": 32, "ipv6PrefixLength": 128, "timeout": "30m", "group": "a"}});
     assert_eq!(affinity("a"), shared);
     assert_eq!(affinity("b"), shared);
     assert_eq!(
         affinity("c"),
-        json!({"type": "ClientIP", "clientIP": {"ipv6PrefixLength": 128}})
+        json!({"type": "ClientIP", "replication": "OnChange", "clientIP": {"ipv4PrefixLength": 32, "ipv6PrefixLength": 128}})
     );
 }
 

@@ -80,7 +80,7 @@ fn a_proxy_inherits_from_the_last_or_the_named_defaults() {
         spec(&import, "Backend", "a"),
         json!({
             "endpoints": [{"server": "a", "ip": "10.0.0.1", "port": 1}, {"server": "b", "ip": "10.0.0.2", "port": 1, "backup": true}],
-            "standby": {"mode": "First"},
+            "standby": {"mode": "First", "failback": "Keep"},
         })
     );
 }

@@ -119,7 +119,7 @@ fn stick_on_dst_shares_one_entry_without_checks_or_with_a_shared_table() {
         let backend = spec(&import, "Backend", "db");
         assert_eq!(
             (&backend["singleWriter"], &backend["standby"]),
-            (&json!(null), &json!({"mode": "First"}))
+            (&json!(null), &json!({"mode": "First", "failback": "Keep"}))
         );
         let affinity = &spec(&import, "BackendTrafficPolicy", "db")["affinity"];
         assert_eq!(affinity["replication"], "Always");
@@ -141,6 +141,6 @@ fn balance_first_overflows_at_maxconn() {
     ));
     assert_eq!(
         spec(&import, "Backend", "db")["standby"],
-        json!({"mode": "First", "overflow": true})
+        json!({"mode": "First", "failback": "Keep", "overflow": true})
     );
 }

@@ -135,6 +135,16 @@ impl TryFrom<String> for AddressRange {
     }
 }
 
+impl From<IpAddr> for AddressRange {
+    fn from(address: IpAddr) -> AddressRange {
+        AddressRange {
+            text: address.to_string().into(),
+            first: address,
+            last: address,
+        }
+    }
+}
+
 impl From<AddressRange> for String {
     fn from(range: AddressRange) -> String {
         range.text.into_string()

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use super::reference::weight_one;
 use super::rules::{Rules, check_endpoint_address, repeated};
@@ -228,9 +229,40 @@ impl Rules for Backend {
     }
 }
 
-impl BackendSpec {}
+impl BackendSpec {
+    /// Its JSON as a user would write it, without the weights of 1.
+    pub fn to_manifest(&self) -> Value {
+        let mut json = json!(self);
+        let entries = json["endpoints"].as_array_mut().into_iter().flatten();
+        for (entry, endpoint) in entries.filter_map(Value::as_object_mut).zip(&self.endpoints) {
+            if endpoint.weight == 1 {
+                entry.shift_remove("weight");
+            }
+        }
+        json
+    }
+}
 
 impl BackendEndpoint {
+    /// An endpoint with the default settings. `host` is an IP address or a hostname.
+    pub fn new(host: &str, port: u16) -> BackendEndpoint {
+        let ip = host.parse().ok();
+        BackendEndpoint {
+            ip,
+            hostname: ip.is_none().then(|| host.to_owned()),
+            srv: None,
+            port,
+            weight: 1,
+            server: None,
+            zone: None,
+            backup: false,
+            health_check: None,
+            quorum: None,
+            max_connections: None,
+            preferred_family: None,
+        }
+    }
+
     /// The key under which the nodes resolve it; `None` for an `ip`.
     pub fn lookup_key(&self) -> Option<String> {
         let hostname = self.hostname.as_deref().map(str::to_ascii_lowercase);

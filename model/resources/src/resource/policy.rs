@@ -65,6 +65,16 @@ pub struct AnyPolicy<'a> {
 }
 
 impl PolicyTarget {
+    /// The object of this kind and name, or one of its sections.
+    pub fn new(kind: Kind, name: &str, section_name: Option<String>) -> PolicyTarget {
+        PolicyTarget {
+            group: kind.info().group.to_owned(),
+            kind: kind.info().name.to_owned(),
+            name: name.to_owned(),
+            section_name,
+        }
+    }
+
     /// The stored kind of the target; `None` for one that is not stored here.
     pub fn kind(&self) -> Option<Kind> {
         Kind::by_name(&self.group, &self.kind)

@@ -40,6 +40,23 @@ pub struct InvalidDuration {
 }
 
 impl GatewayDuration {
+    /// The duration in its shortest form, such as `1h30m`. From 100 000 hours on, that text is invalid.
+    pub fn from_millis(ms: u64) -> GatewayDuration {
+        let parts = [
+            (ms / 3_600_000, "h"),
+            (ms / 60_000 % 60, "m"),
+            (ms / 1000 % 60, "s"),
+            (ms % 1000, "ms"),
+        ];
+        let parts = parts
+            .iter()
+            .filter(|(count, unit)| *count > 0 || (ms == 0 && *unit == "s"));
+        GatewayDuration {
+            text: parts.map(|(count, unit)| format!("{count}{unit}")).collect(),
+            length: Duration::from_millis(ms),
+        }
+    }
+
     /// The parsed duration.
     pub fn length(&self) -> Duration {
         self.length

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use guideway_resources::resource::{
+    ActiveHealthCheck, ActiveHealthCheckType, HealthCheckHeader, HttpActiveHealthCheck,
+};
 use regex_lite::Regex;
-use serde_json::{Value, json};
 
 use super::{Check, Connect, arguments, expectation, matcher};
 use crate::haproxy::config::Statement;
@@ -15,7 +17,7 @@ pub(super) fn probe(
     option: &Statement<'_>,
     steps: &[Statement<'_>],
     mut connect: Connect,
-) -> Result<(Value, Connect), Problem> {
+) -> Result<(ActiveHealthCheck, Connect), Problem> {
     let (method, path) = match option.args[..] {
         [] => ("OPTIONS", "/"),
         [path] if path.bytes().all(|byte| byte.is_ascii_uppercase()) => {
@@ -27,7 +29,11 @@ pub(super) fn probe(
         [path] => ("OPTIONS", path),
         [method, path, ..] => (method, path),
     };
-    let mut http = json!({ "method": method, "path": path });
+    let mut http = HttpActiveHealthCheck {
+        method: Some(method.to_owned()),
+        path: Some(path.to_owned()),
+        ..HttpActiveHealthCheck::default()
+    };
     // Before HAProxy 2.2, headers were appended to the version.
     let version = option.args.get(2).copied().unwrap_or_default();
     let (head, body) = version.split_once("\r\n\r\n").unwrap_or((version, ""));
@@ -36,10 +42,10 @@ pub(super) fn probe(
         set_header(check, option.line, name, value.trim(), &mut http)?;
     }
     if !body.is_empty() {
-        http["body"] = json!({ "text": body });
+        http.body = Some(probe::data(body.as_bytes()));
     }
     if let Some(host) = option.args.get(3) {
-        http["hostname"] = json!(host);
+        http.hostname = Some((*host).to_owned());
     }
     // Without any `expect`, 2xx and 3xx pass. With one, only the rules count.
     let has_rules = steps.iter().any(|step| step.value() == "expect");
@@ -75,10 +81,12 @@ pub(super) fn probe(
     if !probe::set_statuses(&mut http, |status| statuses.contains(&status)) {
         return Err(Problem::new(option.line, "no status passes this check"));
     }
-    Ok((json!({ "type": "HTTP", "http": http }), connect))
+    let mut active = probe::of_type(ActiveHealthCheckType::HTTP);
+    active.http = Some(http);
+    Ok((active, connect))
 }
 
-fn expect(words: &[&str], statuses: &mut BTreeSet<u16>, http: &mut Value) -> Option<()> {
+fn expect(words: &[&str], statuses: &mut BTreeSet<u16>, http: &mut HttpActiveHealthCheck) -> Option<()> {
     let (is_inverted, method, pattern) = expectation(words)?;
     match method {
         "status" => {
@@ -89,18 +97,23 @@ fn expect(words: &[&str], statuses: &mut BTreeSet<u16>, http: &mut Value) -> Opt
             let regex = Regex::new(pattern).ok()?;
             statuses.retain(|status| regex.is_match(&status.to_string()) != is_inverted);
         }
-        _ => push(&mut http["expect"], matcher(is_inverted, method, pattern)?),
+        _ => http.expect.push(matcher(is_inverted, method, pattern)?),
     }
     Some(())
 }
 
-fn send(check: &mut Check<'_, '_>, line: usize, mut settings: &[&str], http: &mut Value) -> Result<(), Problem> {
+fn send(
+    check: &mut Check<'_, '_>,
+    line: usize,
+    mut settings: &[&str],
+    http: &mut HttpActiveHealthCheck,
+) -> Result<(), Problem> {
     loop {
         match *settings {
             [] => return Ok(()),
-            ["meth", method, ..] => http["method"] = json!(method),
-            ["uri", path, ..] => http["path"] = json!(path),
-            ["body", text, ..] => http["body"] = json!({ "text": text }),
+            ["meth", method, ..] => http.method = Some(method.to_owned()),
+            ["uri", path, ..] => http.path = Some(path.to_owned()),
+            ["body", text, ..] => http.body = Some(probe::data(text.as_bytes())),
             ["ver", _, ..] => {}
             ["hdr", name, value, ..] if !value.contains('%') => {
                 set_header(check, line, name, value, http)?;
@@ -117,7 +130,7 @@ fn set_header(
     line: usize,
     name: &str,
     value: &str,
-    http: &mut Value,
+    http: &mut HttpActiveHealthCheck,
 ) -> Result<(), Problem> {
     let lower = name.to_ascii_lowercase();
     if value.is_empty() {
@@ -125,25 +138,18 @@ fn set_header(
             line,
             format!("the check's header {name} has no value; escape its spaces"),
         ));
-    } else if lower == "host" {
-        http["hostname"] = json!(value);
-    } else if ["auth", "cookie", "key", "token"]
+    }
+    let is_credential = ["auth", "cookie", "key", "token"]
         .iter()
-        .any(|word| lower.contains(word))
-    {
-        push(
-            &mut http["headers"],
-            json!({ "name": name, "secretKeyRef": check.secret(line, value) }),
-        );
+        .any(|word| lower.contains(word));
+    if lower == "host" {
+        http.hostname = Some(value.to_owned());
     } else if !is_one_of(&lower, "connection content-length") {
-        push(&mut http["headers"], json!({ "name": name, "value": value }));
+        http.headers.push(HealthCheckHeader {
+            name: name.to_owned(),
+            value: (!is_credential).then(|| value.to_owned()),
+            secret_key_ref: is_credential.then(|| check.secret(line, value)),
+        });
     }
     Ok(())
-}
-
-fn push(list: &mut Value, item: Value) {
-    match list {
-        Value::Array(items) => items.push(item),
-        _ => *list = json!([item]),
-    }
 }

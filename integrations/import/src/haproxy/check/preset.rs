@@ -1,24 +1,26 @@
 //! HAProxy's protocol checks, as the exchanges that it sends. Guideway's own check types also pass a server that denies the login.
 
-use serde_json::{Value, json};
+use guideway_resources::resource::{ActiveHealthCheck, ActiveHealthCheckType, HealthCheckMatch};
 
 use crate::haproxy::config::Statement;
-use crate::probe::{data, smtp_steps};
+use crate::probe::{self, smtp_steps};
 use crate::report::Problem;
 
 /// An anonymous LDAPv3 BindRequest (RFC 4511, section 4.2).
 const LDAP_BIND: &[u8] = b"\x30\x0c\x02\x01\x01\x60\x07\x02\x01\x03\x04\x00\x80\x00";
 
-pub(super) fn probe(name: &str, option: &Statement<'_>) -> Result<Value, Problem> {
-    let send = |bytes: &[u8]| json!({ "send": data(bytes) });
-    let expect = |bytes: &[u8]| json!({ "expect": data(bytes) });
+pub(super) fn probe(name: &str, option: &Statement<'_>) -> Result<ActiveHealthCheck, Problem> {
+    let send = |bytes: &[u8]| probe::send(probe::data(bytes));
+    let expect = |bytes: &[u8]| probe::expect(probe::literal(bytes));
     let steps = match (name, &option.args[..]) {
-        ("ssl-hello-chk", _) => return Ok(json!({ "type": "TLS" })),
-        ("mysql-check", []) => return Ok(json!({ "type": "MySQL" })),
+        ("ssl-hello-chk", _) => return Ok(probe::of_type(ActiveHealthCheckType::TLS)),
+        ("mysql-check", []) => return Ok(probe::of_type(ActiveHealthCheckType::MySQL)),
         ("mysql-check", ["user", user] | ["user", user, "post-41"]) => {
             // The greeting has protocol version 10, and the reply to the login must not be an ERR packet.
-            let mut no_error = expect(b"\0\0\x02\xff");
-            no_error["expect"]["invert"] = json!(true);
+            let no_error = probe::expect(HealthCheckMatch {
+                invert: true,
+                ..probe::literal(b"\0\0\x02\xff")
+            });
             vec![expect(b"\0\0\0\x0a"), send(&mysql_login(user)), no_error]
         }
         // Any authentication request passes.
@@ -30,7 +32,7 @@ pub(super) fn probe(name: &str, option: &Statement<'_>) -> Result<Value, Problem
         ("ldap-check", []) => vec![send(LDAP_BIND), expect(b"\x0a\x01\x00")],
         _ => return Err(Problem::unsupported(option.line, &format!("this `option {name}`"))),
     };
-    Ok(json!({ "type": "TCP", "tcp": { "steps": steps } }))
+    Ok(probe::of_steps(steps))
 }
 
 /// A HandshakeResponse41 without a password, and COM_QUIT.

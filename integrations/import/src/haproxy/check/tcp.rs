@@ -1,6 +1,6 @@
 //! `tcp-check` sequences.
 
-use serde_json::{Value, json};
+use guideway_resources::resource::{ActiveHealthCheck, Blob, HealthCheckConnect, HealthCheckData, HealthCheckStep};
 
 use super::{Check, Connect, arguments, expectation, matcher};
 use crate::haproxy::config::Statement;
@@ -12,8 +12,8 @@ pub(super) fn probe(
     check: &mut Check<'_, '_>,
     rules: &[Statement<'_>],
     mut first: Connect,
-) -> Result<(Value, Connect), Problem> {
-    let mut steps: Vec<Value> = Vec::new();
+) -> Result<(ActiveHealthCheck, Connect), Problem> {
+    let mut steps: Vec<HealthCheckStep> = Vec::new();
     let mut has_begun = false;
     for rule in rules {
         let words = arguments(rule);
@@ -37,55 +37,51 @@ pub(super) fn probe(
                 if !is_alike {
                     return Err(unsupported());
                 }
-                if steps.first().is_none_or(|step| step["connect"].is_null()) {
-                    steps.insert(0, json!({ "connect": { "tls": first.is_tls } }));
+                if steps.first().is_none_or(|step| step.connect.is_none()) {
+                    steps.insert(0, connect(None, first.is_tls));
                 }
-                let mut step = json!({ "connect": { "tls": next.is_tls } });
-                if let Some(port) = next.port {
-                    step["connect"]["port"] = json!(port);
-                }
-                steps.push(step);
+                steps.push(connect(next.port, next.is_tls));
                 first.is_tls |= next.is_tls;
             }
-            ["send", text] if is_credential(text) => {
-                steps.push(json!({ "send": { "secretKeyRef": check.secret(rule.line, text) } }))
-            }
-            ["send", text] => steps.push(json!({ "send": probe::data(text.as_bytes()) })),
+            ["send", text] if is_credential(text) => steps.push(probe::send(HealthCheckData {
+                secret_key_ref: Some(check.secret(rule.line, text)),
+                ..HealthCheckData::default()
+            })),
+            ["send", text] => steps.push(probe::send(probe::data(text.as_bytes()))),
             ["send-binary", digits] => {
                 let bytes = hex::decode(digits)
                     .map_err(|_| Problem::new(rule.line, "`send-binary` needs pairs of hexadecimal digits"))?;
-                append(&mut steps, &bytes);
+                append(&mut steps, bytes);
             }
             ["expect", ref rest @ ..] => {
                 let found =
                     expectation(rest).and_then(|(is_inverted, method, pattern)| matcher(is_inverted, method, pattern));
-                steps.push(json!({ "expect": found.ok_or_else(unsupported)? }));
+                steps.push(probe::expect(found.ok_or_else(unsupported)?));
             }
             _ => return Err(unsupported()),
         }
         has_begun = true;
     }
-    let mut active = json!({ "type": "TCP" });
-    if !steps.is_empty() {
-        active["tcp"]["steps"] = json!(steps);
+    Ok((probe::of_steps(steps), first))
+}
+
+fn connect(port: Option<u16>, is_tls: bool) -> HealthCheckStep {
+    let tls = Some(is_tls);
+    HealthCheckStep {
+        connect: Some(HealthCheckConnect { port, tls }),
+        ..HealthCheckStep::default()
     }
-    Ok((active, first))
 }
 
 /// Joins consecutive binary sends, since people write one per field and a probe has few steps.
-fn append(steps: &mut Vec<Value>, bytes: &[u8]) {
-    use base64::Engine;
-    use base64::engine::general_purpose::STANDARD;
-
-    let mut joined = steps
-        .last()
-        .and_then(|step| STANDARD.decode(step["send"]["binary"].as_str()?).ok())
-        .unwrap_or_default();
-    if !joined.is_empty() {
-        steps.pop();
+fn append(steps: &mut Vec<HealthCheckStep>, bytes: Vec<u8>) {
+    match steps.last_mut().and_then(|step| step.send.as_mut()?.binary.as_mut()) {
+        Some(Blob(joined)) => joined.extend(bytes),
+        None => steps.push(probe::send(HealthCheckData {
+            binary: Some(Blob(bytes)),
+            ..HealthCheckData::default()
+        })),
     }
-    joined.extend(bytes);
-    steps.push(json!({ "send": { "binary": STANDARD.encode(joined) } }));
 }
 
 fn is_credential(text: &str) -> bool {

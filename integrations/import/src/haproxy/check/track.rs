@@ -1,44 +1,40 @@
 //! `track`: a server takes the state of another, so its endpoint gets that server's check and is probed at that server's address.
 
-use std::net::IpAddr;
-
-use serde_json::{Value, json};
+use guideway_resources::resource::{ActiveHealthCheck, EndpointHealthCheck, HealthCheckProxyProtocol};
 
 use super::Check;
 use crate::haproxy::Context;
 use crate::haproxy::config::Proxy;
 use crate::haproxy::server::{self, Server};
+use crate::manifest::Manifest;
 use crate::report::Problem;
 use crate::service::Port;
 
 /// A longer chain of tracking servers, or a cycle, leaves its service out.
 const MAX_CHAIN: usize = 8;
 
-/// `spec.healthCheck` and the endpoint's `healthCheck`, for a server with `track`.
+/// The active check and the endpoint's `healthCheck`, for a server with `track`.
 pub(super) fn check(
     context: &Context<'_>,
     proxy: &Proxy<'_>,
     server: &Server<'_>,
-    objects: &mut Vec<Value>,
-) -> Result<(Value, Value), Problem> {
+    objects: &mut Vec<Manifest>,
+) -> Result<(ActiveHealthCheck, EndpointHealthCheck), Problem> {
     let (proxy, tracked) = resolve(context, &proxy.section.name, server)?;
     let (mut settings, mut target) = Check::translate(context, &proxy, &tracked, objects, true)?;
     let (own, other) = (&server.endpoint, &tracked.endpoint);
-    if target["ip"].is_null() && own.host != other.host {
-        if other.host.parse::<IpAddr>().is_err() {
-            let message = format!("a probe of another host needs its IP address, not {}", other.host);
-            return Err(Problem::new(server.line, message));
-        }
-        target["ip"] = json!(other.host);
+    if target.ip.is_none() && own.host != other.host {
+        let message = format!("a probe of another host needs its IP address, not {}", other.host);
+        target.ip = Some(other.host.parse().map_err(|_| Problem::new(server.line, message))?);
     }
-    if target["port"].is_null() && own.port != other.port {
+    if target.port.is_none() && own.port != other.port {
         let Port::Fixed(port) = other.port else {
             return Err(Problem::new(tracked.line, "a tracked server needs a port"));
         };
-        target["port"] = json!(port);
+        target.port = Some(port);
     }
-    if server.proxy_version().is_some() && settings["active"]["proxyProtocol"].is_null() {
-        settings["active"]["proxyProtocol"] = json!("None");
+    if server.proxy_version().is_some() {
+        settings.proxy_protocol.get_or_insert(HealthCheckProxyProtocol::None);
     }
     Ok((settings, target))
 }

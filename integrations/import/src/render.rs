@@ -3,18 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use guideway_plan::object::FieldValidation;
-use guideway_plan::resource::Gateway;
-use guideway_plan::{Kind, Object};
+use guideway_resources::Kind;
+use guideway_resources::resource::{
+    BackendSpec, BackendTrafficPolicySpec, ClientTrafficPolicySpec, Gateway, PolicyTarget,
+};
 use serde_json::{Value, json};
 
-use crate::Format;
-use crate::report::{Problem, Report, merge};
+use crate::manifest::Manifest;
+use crate::report::{Problem, Report};
 use crate::service::{Backend, Config, Listener, Protocol, Service};
+use crate::{Format, LABEL};
 
-const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
-const GATEWAY_API: &str = "gateway.networking.k8s.io/v1";
-const GUIDEWAY_API: &str = "guideway.dev/v1alpha1";
 /// A backend with more hostnames gets several TLSRoutes.
 const MAX_HOSTNAMES: usize = 16;
 
@@ -24,7 +23,7 @@ struct Route<'a> {
     backend: &'a str,
     /// The listener's port, if the servers' ports depend on it.
     dialed: Option<u16>,
-    kind: &'static str,
+    kind: Kind,
     hostnames: Vec<&'a str>,
 }
 
@@ -33,21 +32,25 @@ pub(crate) fn render(report: &Report<'_>, config: &Config, addresses: &[IpAddr])
     let floating: Vec<IpAddr> = config.floating.keys().copied().collect();
     let wildcard = if addresses.is_empty() { &floating[..] } else { addresses };
     let (mut objects, mut seen) = (Vec::new(), BTreeSet::new());
-    let mut add = |format: Format, line: usize, title: &str, rendered: Vec<Value>| {
-        if let Err(problem) = rendered.iter().try_for_each(|object| validate(report, line, object)) {
-            return report.leave_out(title, &problem);
+    let mut add = |format: Format, line: usize, title: &str, mut manifests: Vec<Manifest>| {
+        for manifest in &mut manifests {
+            (manifest.metadata.labels).insert(LABEL.to_owned(), format.command().to_owned());
         }
-        for mut object in rendered {
-            object["metadata"]["labels"] = json!({ "guideway.dev/import": format.command() });
+        let validated = manifests.iter().map(|manifest| manifest.validated(report, line));
+        let validated = match validated.collect::<Result<Vec<Value>, Problem>>() {
+            Ok(validated) => validated,
+            Err(problem) => return report.leave_out(title, &problem),
+        };
+        for (manifest, json) in manifests.into_iter().zip(validated) {
             // Services share Backends and certificates.
-            if seen.insert(format!("{} {}", object["kind"], object["metadata"]["name"])) {
-                objects.push(object);
+            if seen.insert((manifest.kind, manifest.metadata.name)) {
+                objects.push(json);
             }
         }
     };
     for pool in &config.pools {
-        let object = with_spec(GUIDEWAY_API, "IPAddressPool", &pool.name, pool.spec.clone());
-        add(pool.format, pool.line, &pool.title, vec![object]);
+        let manifest = Manifest::with_spec(Kind::IpAddressPool, &pool.name, json!(pool.spec));
+        add(pool.format, pool.line, &pool.title, vec![manifest]);
     }
     let groups = affinity_groups(&config.services);
     for service in &config.services {
@@ -142,7 +145,7 @@ fn service_objects(
     service: &Service,
     groups: &BTreeSet<&str>,
     (given, floating): (&[IpAddr], &[IpAddr]),
-) -> Vec<Value> {
+) -> Vec<Manifest> {
     // A Gateway serves every listener on every address, so each set of addresses gets its own.
     let mut gateways: BTreeMap<(Option<IpAddr>, Vec<IpAddr>), Vec<&Listener>> = BTreeMap::new();
     for listener in &service.listeners {
@@ -175,11 +178,14 @@ fn service_objects(
     for (route, parents) in &routes {
         if let Some(backend) = service.backends.get(route.backend) {
             let mut policy = backend.policy.clone();
-            if let Some(table) = backend.affinity_table.as_deref().filter(|table| groups.contains(table)) {
-                policy["affinity"]["clientIP"]["group"] = json!(report.name("group", table, table));
+            if let Some(table) = &backend.affinity_table
+                && groups.contains(table.as_str())
+                && let Some(affinity) = &mut policy.affinity
+            {
+                affinity.client_ip.get_or_insert_default().group = Some(report.name("group", table, table));
             }
             let name = report.name("route", &format!("{} {route:?}", service.line), &backend.name);
-            objects.extend(route_objects(report, &name, route, parents, backend, &policy));
+            objects.extend(route_objects(report, &name, route, parents, backend, policy));
         }
     }
     objects
@@ -202,7 +208,7 @@ fn listener_name(listener: &Listener) -> String {
     }
 }
 
-fn gateway(name: &str, addresses: &[IpAddr], listeners: &[&Listener]) -> Value {
+fn gateway(name: &str, addresses: &[IpAddr], listeners: &[&Listener]) -> Manifest {
     let mut spec = json!({ "gatewayClassName": "guideway" });
     if !addresses.is_empty() {
         spec["addresses"] = addresses
@@ -210,36 +216,36 @@ fn gateway(name: &str, addresses: &[IpAddr], listeners: &[&Listener]) -> Value {
             .map(|address| json!({ "type": "IPAddress", "value": address }))
             .collect();
     }
-    let mut entries = Vec::new();
-    for listener in listeners {
-        let mut entry =
-            json!({ "name": listener_name(listener), "protocol": protocol(listener), "port": listener.port });
-        if !listener.hostname.is_empty() {
-            entry["hostname"] = json!(listener.hostname);
-        }
-        match &listener.protocol {
-            Protocol::Terminate(certificates) => {
-                entry["tls"] = json!({ "mode": "Terminate", "certificateRefs": certificates })
-            }
-            Protocol::Passthrough => entry["tls"] = json!({ "mode": "Passthrough" }),
-            Protocol::Tcp | Protocol::Udp => {}
-        }
-        entries.push(entry);
-    }
-    spec["listeners"] = json!(entries);
-    let mut gateway = with_spec(GATEWAY_API, "Gateway", name, spec);
+    spec["listeners"] = listeners.iter().map(|listener| listener_entry(listener)).collect();
+    let mut gateway = Manifest::with_spec(Kind::Gateway, name, spec);
     let ipv4_only = listeners
         .iter()
         .filter(|listener| addresses.is_empty() && !listener.has_ipv6);
     let ipv4_only = Vec::from_iter(ipv4_only.map(|listener| listener_name(listener)));
     if !ipv4_only.is_empty() {
-        gateway["metadata"]["annotations"] = json!({ Gateway::IPV4_ONLY: ipv4_only.join(",") });
+        (gateway.metadata.annotations).insert(Gateway::IPV4_ONLY.to_owned(), ipv4_only.join(","));
     }
     gateway
 }
 
-fn client_policy(report: &Report<'_>, gateway: &str, listener: &Listener) -> Option<Value> {
-    if listener.policy.is_null() {
+fn listener_entry(listener: &Listener) -> Value {
+    let mut entry = json!({ "name": listener_name(listener), "protocol": protocol(listener), "port": listener.port });
+    if !listener.hostname.is_empty() {
+        entry["hostname"] = json!(listener.hostname);
+    }
+    match &listener.protocol {
+        Protocol::Terminate(secrets) => {
+            let references = Vec::from_iter(secrets.iter().map(|name| json!({ "name": name })));
+            entry["tls"] = json!({ "mode": "Terminate", "certificateRefs": references });
+        }
+        Protocol::Passthrough => entry["tls"] = json!({ "mode": "Passthrough" }),
+        Protocol::Tcp | Protocol::Udp => {}
+    }
+    entry
+}
+
+fn client_policy(report: &Report<'_>, gateway: &str, listener: &Listener) -> Option<Manifest> {
+    if listener.policy == ClientTrafficPolicySpec::default() {
         return None;
     }
     let section = listener_name(listener);
@@ -248,10 +254,11 @@ fn client_policy(report: &Report<'_>, gateway: &str, listener: &Listener) -> Opt
         &format!("{gateway} {section}"),
         &format!("{gateway}-{section}"),
     );
-    let target = json!({ "group": GATEWAY_GROUP, "kind": "Gateway", "name": gateway, "sectionName": section });
-    let mut spec = json!({ "targetRefs": [target] });
-    merge(&mut spec, &listener.policy);
-    Some(with_spec(GUIDEWAY_API, "ClientTrafficPolicy", &name, spec))
+    let spec = ClientTrafficPolicySpec {
+        target_refs: vec![PolicyTarget::new(Kind::Gateway, gateway, Some(section))],
+        ..listener.policy.clone()
+    };
+    Some(Manifest::with_spec(Kind::ClientTrafficPolicy, &name, json!(spec)))
 }
 
 /// Routes for the hostnames of each backend, and one for all other names.
@@ -273,9 +280,9 @@ fn routes_of<'a>(service: &Service, listener: &'a Listener) -> Vec<Route<'a>> {
             backend,
             dialed: is_relative.then_some(listener.port),
             kind: match listener.protocol {
-                Protocol::Udp => "UDPRoute",
-                Protocol::Tcp | Protocol::Terminate(_) if is_default => "TCPRoute",
-                _ => "TLSRoute",
+                Protocol::Udp => Kind::UdpRoute,
+                Protocol::Tcp | Protocol::Terminate(_) if is_default => Kind::TcpRoute,
+                _ => Kind::TlsRoute,
             },
             hostnames: if is_default { Vec::new() } else { hostnames.to_vec() },
         }));
@@ -290,78 +297,45 @@ fn route_objects(
     route: &Route<'_>,
     parents: &[Value],
     backend: &Backend,
-    policy: &Value,
-) -> Vec<Value> {
+    mut policy: BackendTrafficPolicySpec,
+) -> Vec<Manifest> {
     let backend_name = report.name(
         "Backend",
         &format!("{} {} {:?}", backend.line, route.backend, route.dialed),
         &backend.name,
     );
-    let backend_ref = json!({ "group": "guideway.dev", "kind": "Backend", "name": backend_name });
-    let kind = route.kind;
-    let mut version = GATEWAY_API;
+    let voter_name = |voters: &Backend| report.name("Backend", &format!("{} voters", voters.line), &voters.name);
+    let voter_names: Vec<String> = backend.voters.iter().map(voter_name).collect();
+    let backend_ref = json!(PolicyTarget::new(Kind::Backend, &backend_name, None));
+    let unweighted = |name: &String| json!({ "group": "guideway.dev", "kind": "Backend", "name": name, "weight": 0 });
+    let references = std::iter::once(backend_ref.clone()).chain(voter_names.iter().map(unweighted));
     let mut spec = json!({ "parentRefs": parents });
     if !route.hostnames.is_empty() {
         spec["hostnames"] = json!(route.hostnames);
-    } else if kind == "TLSRoute" {
-        // The only version in which a TLSRoute may match every name.
-        version = "gateway.networking.k8s.io/v1alpha2";
     }
-    let voter_name = |voters: &Backend| report.name("Backend", &format!("{} voters", voters.line), &voters.name);
-    let voter_names: Vec<String> = backend.voters.iter().map(voter_name).collect();
-    let unweighted = |name: &String| json!({ "group": "guideway.dev", "kind": "Backend", "name": name, "weight": 0 });
-    let references = std::iter::once(backend_ref.clone()).chain(voter_names.iter().map(unweighted));
     spec["rules"] = json!([{ "backendRefs": references.collect::<Vec<_>>() }]);
-    let mut objects = vec![with_spec(version, kind, name, spec)];
-
-    let mut spec = json!({ "targetRefs": [{ "group": GATEWAY_GROUP, "kind": kind, "name": name }] });
-    merge(&mut spec, policy);
-    objects.push(with_spec(GUIDEWAY_API, "BackendTrafficPolicy", name, spec));
-
-    for (name, backend) in std::iter::once((&backend_name, backend)).chain(voter_names.iter().zip(&backend.voters)) {
-        let mut spec = json!({ "endpoints": backend.endpoints_for(route.dialed.unwrap_or_default(), &voter_names) });
-        merge(&mut spec, &backend.spec);
-        objects.push(with_spec(GUIDEWAY_API, "Backend", name, spec));
+    let mut manifest = Manifest::with_spec(route.kind, name, spec);
+    if route.kind == Kind::TlsRoute && route.hostnames.is_empty() {
+        // The only version in which a TLSRoute may match every name.
+        manifest.version = "v1alpha2";
     }
-
+    policy.target_refs = vec![PolicyTarget::new(route.kind, name, None)];
+    let mut objects = vec![
+        manifest,
+        Manifest::with_spec(Kind::BackendTrafficPolicy, name, json!(policy)),
+    ];
+    for (name, backend) in std::iter::once((&backend_name, backend)).chain(voter_names.iter().zip(&backend.voters)) {
+        let spec = BackendSpec {
+            endpoints: backend.endpoints_for(route.dialed.unwrap_or_default(), &voter_names),
+            ..backend.spec.clone()
+        };
+        objects.push(Manifest::with_spec(Kind::Backend, name, spec.to_manifest()));
+    }
     if let Some(validation) = &backend.tls {
         let spec = json!({ "targetRefs": [backend_ref], "validation": validation });
-        objects.push(with_spec(GATEWAY_API, "BackendTLSPolicy", &backend_name, spec));
+        objects.push(Manifest::with_spec(Kind::BackendTlsPolicy, &backend_name, spec));
     }
     let backends = std::iter::once(backend).chain(&backend.voters);
     objects.extend(backends.flat_map(|backend| backend.objects.iter().cloned()));
     objects
-}
-
-fn with_spec(api_version: &str, kind: &str, name: &str, spec: Value) -> Value {
-    let mut object = json!({ "apiVersion": api_version, "kind": kind, "metadata": { "name": name } });
-    object["spec"] = spec;
-    object
-}
-
-fn validate(report: &Report<'_>, line: usize, object: &Value) -> Result<(), Problem> {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let (api_version, kind) = (text(&object["apiVersion"]), text(&object["kind"]));
-    let what = format!("{kind} {}", text(&object["metadata"]["name"]));
-    let group = api_version.split_once('/').map_or("", |(group, _)| group);
-    let kind =
-        Kind::by_name(group, &kind).ok_or_else(|| Problem::new(line, format!("{what} is of an unknown kind")))?;
-    match Object::decode(kind, object.clone(), FieldValidation::Strict) {
-        Ok(decoded) => {
-            for warning in decoded.warnings {
-                report.warn(line, format!("{what}: {warning}"));
-            }
-            Ok(())
-        }
-        Err(causes) => {
-            let causes: Vec<String> = causes
-                .iter()
-                .map(|cause| format!("{}: {}", cause.field, cause.message))
-                .collect();
-            Err(Problem::new(
-                line,
-                format!("{what} would be invalid: {}", causes.join("; ")),
-            ))
-        }
-    }
 }
