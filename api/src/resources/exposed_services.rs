@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 
 use axum::body::Body;
 use axum::http::{HeaderMap, Response, StatusCode};
-use guideway_expose::{KINDS, LABEL};
+use guideway_expose::{KINDS, LABEL, belongs_to};
 use guideway_resources::name::Name;
-use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_resources::{Kind, Object};
 use guideway_state::{State, serving};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 pub(super) use self::write::check_address_pool;
 
@@ -131,57 +131,45 @@ fn candidates<'a>(state: &'a State, namespace: &'a str, name: &'a str) -> impl I
     })
 }
 
-fn is_labelled(object: &Object, service: &str) -> bool {
-    object.meta().labels.get(LABEL).is_some_and(|label| label == service)
-}
-
 /// The objects of a service, in the order of their deletion.
 pub(super) fn own_objects<'a>(state: &'a State, target: &'a Target, name: &'a str) -> Vec<&'a Object> {
     let all = candidates(state, target.namespace.as_deref().unwrap_or_default(), name);
-    all.filter(|object| is_labelled(object, name)).collect()
+    all.filter(|object| belongs_to(name, object.meta())).collect()
 }
 
-/// [`own_objects`] as JSON, or 403 if the caller may not get one of them.
-pub(super) fn stored_objects(state: &State, target: &Target, name: &str) -> Result<Vec<Value>, Status> {
+/// [`own_objects`], or 403 if the caller may not get one of them.
+pub(super) fn stored_objects(state: &State, target: &Target, name: &str) -> Result<Vec<Object>, Status> {
     readable(state, target, own_objects(state, target, name))
 }
 
-/// The kind and name of each object of another owner whose name the service may need.
-pub(super) fn foreign_objects(state: &State, namespace: &str, name: &str) -> Vec<Value> {
-    let foreign = candidates(state, namespace, name).filter(|object| !is_labelled(object, name));
-    foreign
-        .map(|object| json!({"kind": object.kind().info().name, "metadata": {"name": object.meta().name}}))
-        .collect()
+/// The objects of other owners whose names the service may need. A plan reveals only their kinds and names.
+pub(super) fn foreign_objects(state: &State, namespace: &str, name: &str) -> Vec<Object> {
+    let foreign = candidates(state, namespace, name).filter(|object| !belongs_to(name, object.meta()));
+    foreign.cloned().collect()
 }
 
-/// The objects as JSON, or 403 if the caller may not get one of them.
-fn readable(state: &State, target: &Target, objects: Vec<&Object>) -> Result<Vec<Value>, Status> {
-    let encode = |object: &Object| {
-        authorization::check_in(
-            state,
-            &target_of(target, &object.key()),
-            Verb::Get.as_str(),
-            &object.meta().name,
-        )?;
-        Ok(object.encode(object.kind().info().version))
-    };
-    objects.into_iter().map(encode).collect()
+/// The objects, or 403 if the caller may not get one of them.
+fn readable(state: &State, target: &Target, objects: Vec<&Object>) -> Result<Vec<Object>, Status> {
+    for object in &objects {
+        let target = target_of(target, &object.key());
+        authorization::check_in(state, &target, Verb::Get.as_str(), &object.meta().name)?;
+    }
+    Ok(objects.into_iter().cloned().collect())
+}
+
+pub(super) fn encoded(object: &Object) -> Value {
+    object.encode(object.kind().info().version)
 }
 
 /// The phase of a service, from the problems of its routes.
-fn status(state: &State, target: &Target, name: &str, objects: &[Value]) -> ServiceStatus {
-    let route = |object: &Value| {
-        let kinds = [Kind::TcpRoute, Kind::UdpRoute, Kind::TlsRoute].into_iter();
-        Some(ObjectKey {
-            kind: kinds.into_iter().find(|kind| object["kind"] == kind.info().name)?,
-            namespace: target.namespace.clone()?,
-            name: object["metadata"]["name"].as_str()?.to_owned(),
-        })
-    };
-    let routes = Vec::from_iter(objects.iter().filter_map(route));
+fn status(state: &State, target: &Target, name: &str, objects: &[Object]) -> ServiceStatus {
+    let routes = objects.iter().filter(|object| object.as_route().is_some());
+    let routes = Vec::from_iter(routes.map(Object::key));
     let mut problems = Vec::from_iter(routes.iter().flat_map(|route| serving::route_problems(state, route)));
     let step = routes.iter().find_map(|route| serving::pending_step(state, route));
-    let redirects = objects.iter().any(|object| object["spec"]["redirectToHTTPS"] == true);
+    let redirects = objects.iter().any(
+        |object| matches!(object, Object::ClientTrafficPolicy(policy) if policy.spec.redirect_to_https == Some(true)),
+    );
     if redirects {
         let gateway = Name::new(target.namespace.as_deref().unwrap_or_default(), name).key(Kind::Gateway);
         problems.extend(serving::object_problems(state, &gateway));
@@ -216,12 +204,14 @@ fn status(state: &State, target: &Target, name: &str, objects: &[Value]) -> Serv
 }
 
 /// `None` if the objects have no Gateway of this name.
-fn encode(target: &Target, name: &str, objects: &[Value], mut status: ServiceStatus) -> Option<Value> {
-    let gateway = (objects.iter()).find(|object| object["kind"] == "Gateway" && object["metadata"]["name"] == name)?;
-    let text = |field: &str| gateway["metadata"][field].as_str().map(str::to_owned);
-    let uid = format!("exposedservice-{}", text("uid").unwrap_or_default());
+fn encode(target: &Target, name: &str, objects: &[Object], mut status: ServiceStatus) -> Option<Value> {
+    let gateway = objects.iter().find_map(|object| match object {
+        Object::Gateway(gateway) if gateway.metadata.name == name => Some(gateway),
+        _ => None,
+    })?;
+    let uid = format!("exposedservice-{}", gateway.metadata.uid.0);
     let metadata = Metadata {
-        creation_timestamp: text("creationTimestamp"),
+        creation_timestamp: gateway.metadata.creation_timestamp.map(|time| time.to_string()),
         ..Metadata::namespaced(target.namespace.as_deref()?, name.to_owned(), uid)
     };
     status.addresses = guideway_expose::addresses(gateway);

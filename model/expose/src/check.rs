@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use guideway_resources::resource::ActiveHealthCheckType;
+use guideway_resources::resource::{ActiveHealthCheckType, HealthCheck};
 use guideway_resources::{Kind, fields};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -65,19 +65,23 @@ pub(crate) fn parse(text: &str) -> Result<Check, String> {
 }
 
 /// The text of a Backend's `healthCheck`; `None` for a check that the field cannot name.
-pub(crate) fn shown(health: &Value) -> Option<String> {
-    let active = &health["active"];
-    let (name, argument) = match active["type"].as_str() {
-        None if health["passive"].is_object() => ("passive", &Value::Null),
-        None => ("none", &Value::Null),
-        Some("HTTP") if active["tls"].is_object() => ("https", &active["http"]["path"]),
-        Some("HTTP") => ("http", &active["http"]["path"]),
-        Some("GRPC") => ("grpc", &active["grpc"]["service"]),
-        Some("DNS") => ("dns", &active["dns"]["name"]),
-        Some(other) => (other, &Value::Null),
+pub(crate) fn shown(health: Option<&HealthCheck>) -> Option<String> {
+    let Some(active) = health.and_then(|health| health.active.as_ref()) else {
+        let is_passive = health.is_some_and(|health| health.passive.is_some());
+        return Some(if is_passive { "passive" } else { "none" }.to_owned());
     };
-    let argument = argument.as_str().map(|text| format!(":{text}")).unwrap_or_default();
-    Some(name.to_lowercase() + &argument).filter(|text| parse(text).is_ok())
+    let name = match active.check_type {
+        ActiveHealthCheckType::HTTP if active.tls.is_some() => "https".to_owned(),
+        other => format!("{other:?}").to_lowercase(),
+    };
+    let path = active.http.as_ref().and_then(|http| http.path.as_ref());
+    let service = active.grpc.as_ref().and_then(|grpc| grpc.service.as_ref());
+    let zone = active.dns.as_ref().and_then(|dns| dns.name.as_ref());
+    let text = match path.or(service).or(zone) {
+        Some(argument) => format!("{name}:{argument}"),
+        None => name,
+    };
+    parse(&text).is_ok().then_some(text)
 }
 
 impl Check {

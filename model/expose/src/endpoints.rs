@@ -1,13 +1,13 @@
-//! The ports, the endpoints and their weights. An endpoint without a port has the ports of the listeners.
+//! The ports, the endpoints and their weights. An endpoint with the port 0 has the ports of the listeners.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
+use guideway_resources::resource::BackendEndpoint;
 use guideway_resources::{SERVER_NAME_RULE, is_server_name};
-use serde_json::{Value, json};
 
 use crate::check::Check;
-use crate::manifest::{self, Protocol};
+use crate::manifest::Protocol;
 use crate::request::MAX_ITEMS;
 use crate::{Error, Service, invalid};
 
@@ -15,12 +15,12 @@ use crate::{Error, Service, invalid};
 pub(crate) struct Weight {
     /// As in the request.
     pub(crate) text: String,
-    pub(crate) endpoint: Value,
+    pub(crate) endpoint: BackendEndpoint,
     pub(crate) weight: u32,
 }
 
 /// Reads `[NAME=]HOST[:PORT]`.
-pub(crate) fn endpoint(text: &str) -> Result<Value, String> {
+pub(crate) fn endpoint(text: &str) -> Result<BackendEndpoint, String> {
     let Some((name, address)) = text.split_once('=') else {
         return unnamed_endpoint(text);
     };
@@ -28,65 +28,72 @@ pub(crate) fn endpoint(text: &str) -> Result<Value, String> {
         return Err(format!("has an invalid server name, which {SERVER_NAME_RULE}"));
     }
     let mut endpoint = unnamed_endpoint(address)?;
-    endpoint["server"] = json!(name);
+    endpoint.server = Some(name.to_owned());
     Ok(endpoint)
 }
 
-fn unnamed_endpoint(text: &str) -> Result<Value, String> {
-    let without_port = || {
-        let any_port = text
-            .parse()
-            .map_or_else(|_| format!("{text}:1"), |ip: IpAddr| SocketAddr::new(ip, 1).to_string());
-        manifest::endpoint(&any_port).map(without_port)
-    };
-    let rule = "must be HOST:PORT or HOST, such as 10.0.0.1:5432, [2001:db8::1]:5432 or db.example.com";
-    manifest::endpoint(text)
-        .or_else(without_port)
-        .ok_or_else(|| rule.to_owned())
-}
-
-pub(crate) fn standby(text: &str) -> Result<Value, String> {
-    let mut endpoint = endpoint(text)?;
-    endpoint["backup"] = Value::Bool(true);
-    Ok(endpoint)
-}
-
-pub(crate) fn without_port(mut endpoint: Value) -> Value {
-    if let Some(fields) = endpoint.as_object_mut() {
-        fields.shift_remove("port");
+fn unnamed_endpoint(text: &str) -> Result<BackendEndpoint, String> {
+    if text.parse::<IpAddr>().is_ok() || is_hostname(text) {
+        return Ok(BackendEndpoint::new(text, 0));
     }
-    endpoint
+    let endpoint = match (text.parse::<SocketAddr>(), text.split_once(':')) {
+        (Ok(address), _) => Some(BackendEndpoint::new(&address.ip().to_string(), address.port())),
+        (_, Some((host, port))) if is_hostname(host) => port.parse().ok().map(|port| BackendEndpoint::new(host, port)),
+        _ => None,
+    };
+    match endpoint {
+        Some(endpoint) if endpoint.port > 0 => Ok(endpoint),
+        _ => Err("must be HOST:PORT or HOST, such as 10.0.0.1:5432, [2001:db8::1]:5432 or db.example.com".to_owned()),
+    }
+}
+
+/// Digits and dots alone are a mistyped IPv4 address.
+fn is_hostname(text: &str) -> bool {
+    text.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c))
+        && text.chars().any(|c| c.is_ascii_alphabetic())
+}
+
+pub(crate) fn standby(text: &str) -> Result<BackendEndpoint, String> {
+    let mut endpoint = endpoint(text)?;
+    endpoint.backup = true;
+    Ok(endpoint)
+}
+
+fn share_port(one: &BackendEndpoint, other: &BackendEndpoint) -> bool {
+    one.port == 0 || other.port == 0 || one.port == other.port
 }
 
 /// Whether two endpoints are on one host, and have the same port if both have one.
-pub(crate) fn overlap(one: &Value, other: &Value) -> bool {
-    let has_any_port = one["port"].is_null() || other["port"].is_null();
-    ["ip", "hostname"].iter().all(|field| one[field] == other[field]) && (has_any_port || one["port"] == other["port"])
+pub(crate) fn overlap(one: &BackendEndpoint, other: &BackendEndpoint) -> bool {
+    one.ip == other.ip && one.hostname == other.hostname && one.srv == other.srv && share_port(one, other)
 }
 
 /// Whether a request's endpoint selects one of the service, by its address or by the name of its server.
-fn selects(selector: &Value, endpoint: &Value) -> bool {
-    let has_port = selector["port"].is_null() || endpoint["port"].is_null() || selector["port"] == endpoint["port"];
+fn selects(selector: &BackendEndpoint, endpoint: &BackendEndpoint) -> bool {
     overlap(selector, endpoint)
-        || (has_port && endpoint["server"].is_string() && selector["hostname"] == endpoint["server"])
+        || (share_port(selector, endpoint) && endpoint.server.is_some() && selector.hostname == endpoint.server)
 }
 
 /// [`shown`], after the name of its server.
-pub(crate) fn shown_with_name(endpoint: &Value) -> String {
-    match endpoint["server"].as_str() {
+pub(crate) fn shown_with_name(endpoint: &BackendEndpoint) -> String {
+    match &endpoint.server {
         Some(name) => format!("{name}={}", shown(endpoint)),
         None => shown(endpoint),
     }
 }
 
 /// An endpoint as a request has it.
-pub(crate) fn shown(endpoint: &Value) -> String {
-    let host = ["ip", "hostname"].iter().find_map(|field| endpoint[field].as_str());
-    let host = host.or(endpoint["srv"]["name"].as_str()).unwrap_or_default();
-    match endpoint["port"].as_u64() {
-        Some(port) if host.contains(':') => format!("[{host}]:{port}"),
-        Some(port) => format!("{host}:{port}"),
-        None => host.to_owned(),
+pub(crate) fn shown(endpoint: &BackendEndpoint) -> String {
+    let name = endpoint
+        .hostname
+        .as_ref()
+        .or(endpoint.srv.as_ref().map(|srv| &srv.name));
+    let name = name.cloned().unwrap_or_default();
+    match (endpoint.ip, endpoint.port) {
+        (Some(ip), 0) => ip.to_string(),
+        (Some(ip), port) => SocketAddr::new(ip, port).to_string(),
+        (None, 0) => name,
+        (None, port) => format!("{name}:{port}"),
     }
 }
 
@@ -95,8 +102,8 @@ impl Service {
     pub(crate) fn add_and_remove(&mut self) -> Result<(), Error> {
         let has_route_per_port = self.has_route_per_port();
         // A new server is usually like the others.
-        let ports = BTreeSet::from_iter(self.endpoints.iter().map(|one| one["port"].as_u64()));
-        let usual_port = ports.first().copied().flatten().filter(|_| ports.len() == 1);
+        let ports = BTreeSet::from_iter(self.endpoints.iter().map(|one| one.port));
+        let usual_port = ports.first().copied().filter(|_| ports.len() == 1);
         for removed in &self.removed {
             let (text, stored) = (shown(removed), self.endpoints.iter().chain(&self.standbys));
             if !stored.clone().any(|one| selects(removed, one)) {
@@ -106,7 +113,7 @@ impl Service {
                     format!("{text}: the service has no such endpoint; it has [{all}]"),
                 ));
             }
-            if has_route_per_port && !removed["port"].is_null() {
+            if has_route_per_port && removed.port > 0 {
                 let rule = format!("{text}: omit the port, because each server has all ports of the service");
                 return Err(invalid("removeEndpoints", rule));
             }
@@ -114,12 +121,12 @@ impl Service {
             self.standbys.retain(|one| !selects(removed, one));
         }
         for mut added in self.added.clone() {
-            if let Some(port) = usual_port.filter(|_| added["port"].is_null()) {
-                added["port"] = json!(port);
+            if let Some(port) = usual_port.filter(|_| added.port == 0) {
+                added.port = port;
             }
             self.standbys.retain(|one| !overlap(one, &added));
             match self.endpoints.iter_mut().find(|one| overlap(one, &added)) {
-                Some(known) if added["server"].is_string() => known["server"] = added["server"].take(),
+                Some(known) if added.server.is_some() => known.server = added.server,
                 Some(_) => {}
                 None => self.endpoints.push(added),
             }
@@ -141,22 +148,18 @@ impl Service {
             return Err(invalid(field, rule));
         }
         // A server's weight goes first, so that one of its endpoints can have another.
-        self.weights.sort_by_key(|weight| weight.endpoint["port"].is_u64());
+        self.weights.sort_by_key(|weight| weight.endpoint.port > 0);
         for Weight { text, endpoint, weight } in &self.weights {
-            if self.has_route_per_port() && !endpoint["port"].is_null() {
+            if self.has_route_per_port() && endpoint.port > 0 {
                 return Err(invalid(
                     "weights",
                     format!("{text}: omit the port, because a server has one weight for all"),
                 ));
             }
             let all = self.endpoints.iter_mut().chain(&mut self.standbys);
-            let own = Vec::from_iter(all.filter(|given| {
-                selects(endpoint, given)
-                    && (given["port"].is_u64()
-                        || endpoint["port"]
-                            .as_u64()
-                            .is_none_or(|port| port == u64::from(self.ports[0])))
-            }));
+            let is_of_listener = endpoint.port == 0 || endpoint.port == self.ports[0];
+            let own =
+                Vec::from_iter(all.filter(|given| selects(endpoint, given) && (given.port > 0 || is_of_listener)));
             if own.is_empty() {
                 return Err(invalid(
                     "weights",
@@ -166,7 +169,7 @@ impl Service {
                     ),
                 ));
             }
-            own.into_iter().for_each(|given| given["weight"] = json!(weight));
+            own.into_iter().for_each(|given| given.weight = *weight);
         }
         Ok(())
     }
@@ -198,12 +201,7 @@ impl Service {
 
     /// The first field that contradicts the others, and its rule.
     fn problem(&self) -> Option<(&'static str, String)> {
-        let has_ports = BTreeSet::from_iter(
-            self.endpoints
-                .iter()
-                .chain(&self.standbys)
-                .map(|one| one["port"].is_u64()),
-        );
+        let has_ports = BTreeSet::from_iter(self.endpoints.iter().chain(&self.standbys).map(|one| one.port > 0));
         let (is_tls, is_udp) = (self.protocol() == Protocol::Tls, self.is_udp());
         let has_no_probe = is_udp || matches!(self.check, Some(Check::Off | Check::Passive));
         let [hostnames, acme, certificate, allow, check, single_writer] =
@@ -260,23 +258,47 @@ impl Service {
     }
 
     pub(crate) fn has_route_per_port(&self) -> bool {
-        self.ports.len() > 1 && self.endpoints.iter().any(|endpoint| endpoint["port"].is_null())
+        self.ports.len() > 1 && self.endpoints.iter().any(|endpoint| endpoint.port == 0)
     }
 
     /// `spec.endpoints` of the Backend.
-    pub(crate) fn backend_endpoints(&self) -> Vec<Value> {
-        let with_ports = |endpoint: &Value| match endpoint["port"].is_null() {
-            false => vec![endpoint.clone()],
-            true => Vec::from_iter(self.ports.iter().map(|port| {
-                let mut endpoint = endpoint.clone();
-                endpoint["port"] = json!(port);
-                endpoint
-            })),
-        };
-        self.endpoints
-            .iter()
-            .chain(&self.standbys)
-            .flat_map(with_ports)
-            .collect()
+    pub(crate) fn backend_endpoints(&self) -> Vec<BackendEndpoint> {
+        let mut endpoints = Vec::new();
+        for endpoint in self.endpoints.iter().chain(&self.standbys) {
+            let ports = if endpoint.port == 0 {
+                &self.ports[..]
+            } else {
+                &[endpoint.port]
+            };
+            endpoints.extend(ports.iter().map(|port| BackendEndpoint {
+                port: *port,
+                ..endpoint.clone()
+            }));
+        }
+        endpoints
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn endpoint_needs_a_host_and_a_valid_port_if_it_has_one() {
+        for text in ["10.0.0.1:80", "[::1]:80", "db.lan:80", "db", "10.0.0.1", "fe::1:80"] {
+            assert_eq!(endpoint(text).as_ref().map(shown).as_deref(), Ok(text));
+        }
+        for wrong in [
+            "",
+            ":80",
+            "db:0",
+            "db:65536",
+            "10.0.0.1:0",
+            "10.0.0.256:80",
+            "10.0.0.256",
+            "a b:80",
+        ] {
+            assert!(endpoint(wrong).is_err(), "{wrong}");
+        }
     }
 }

@@ -3,6 +3,7 @@
 //! It is pure. The API serves it as the kind ExposedService. The command line calls it only for a dry run without a cluster.
 #![forbid(unsafe_code)]
 
+mod applied;
 mod check;
 mod describe;
 mod endpoints;
@@ -13,9 +14,10 @@ mod policy;
 mod ports;
 mod request;
 mod stored;
+mod update;
 
-use guideway_resources::Kind;
-use guideway_resources::resource::Authorization;
+use guideway_resources::resource::{Authorization, BackendEndpoint};
+use guideway_resources::{Kind, Object};
 use serde_json::Value;
 
 use self::check::Check;
@@ -23,8 +25,11 @@ use self::endpoints::Weight;
 use self::manifest::Protocol;
 
 pub use self::describe::{addresses, describe, rejection};
+pub use self::manifest::identity;
 pub use self::naming::Naming;
+pub use self::policy::{backend_settings, client_settings};
 pub use self::request::{Forwarding, Setting, Spec, dns_label};
+pub use self::stored::belongs_to;
 
 /// The label of a service's objects; its value is the service's name.
 pub const LABEL: &str = "guideway.dev/expose";
@@ -57,6 +62,8 @@ pub struct Plan {
     pub objects: Vec<Value>,
     /// The stored objects that the service no longer has: an ACMECertificate, the policy of its ACL, or the routes of other ports.
     pub deletions: Vec<Value>,
+    /// The addresses that the Gateway asks for; `None` if its manifest omits the field.
+    pub addresses: Option<Vec<String>>,
     /// The stored endpoints that the service no longer has.
     pub removed_endpoints: Vec<String>,
     /// Whether `guideway apply` has written the objects from an export, so that its fields are taken over.
@@ -101,11 +108,11 @@ struct Service {
     naming: Naming,
     protocol: Option<Protocol>,
     ports: Vec<u16>,
-    endpoints: Vec<Value>,
-    added: Vec<Value>,
-    removed: Vec<Value>,
+    endpoints: Vec<BackendEndpoint>,
+    added: Vec<BackendEndpoint>,
+    removed: Vec<BackendEndpoint>,
     weights: Vec<Weight>,
-    standbys: Vec<Value>,
+    standbys: Vec<BackendEndpoint>,
     single_writer: bool,
     hostnames: Vec<String>,
     acme: bool,
@@ -143,7 +150,7 @@ pub fn may_belong(service: &str, object: &str) -> bool {
 ///
 /// # Errors
 /// The request is invalid, or its names are taken.
-pub fn plan(namespace: &str, name: &str, spec: &Value, stored: &[Value], naming: Naming) -> Result<Plan, Error> {
+pub fn plan(namespace: &str, name: &str, spec: &Value, stored: &[Object], naming: Naming) -> Result<Plan, Error> {
     Service::read(namespace, name, spec, naming)?.plan(stored)
 }
 
@@ -151,7 +158,7 @@ pub fn plan(namespace: &str, name: &str, spec: &Value, stored: &[Value], naming:
 ///
 /// # Errors
 /// The service is invalid, or its names are taken.
-pub fn plan_whole(namespace: &str, name: &str, spec: &Value, stored: &[Value]) -> Result<Plan, Error> {
+pub fn plan_whole(namespace: &str, name: &str, spec: &Value, stored: &[Object]) -> Result<Plan, Error> {
     Service::read(namespace, name, spec, Naming::Fields)?.plan_whole(stored)
 }
 
@@ -176,10 +183,6 @@ fn invalid(field: &str, rule: impl Into<String>) -> Error {
         field: format!("spec.{field}"),
         rule: rule.into(),
     }
-}
-
-fn items(list: &Value) -> impl Iterator<Item = &Value> + Clone {
-    list.as_array().into_iter().flatten()
 }
 
 #[cfg(test)]

@@ -1,7 +1,9 @@
 //! Builds the manifests of each kind.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
+use guideway_resources::Object;
+use guideway_resources::resource::{BackendEndpoint, BackendSpec};
 use serde_json::{Value, json};
 
 const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
@@ -41,31 +43,18 @@ pub(crate) fn listener(name: &str, protocol: Protocol, port: u16) -> Value {
 }
 
 /// An entry of a Gateway's `spec.addresses`: an IP address, or else the name of an IPAddressPool.
-pub(crate) fn address(text: &str) -> Value {
+fn address(text: &str) -> Value {
     match text.parse::<IpAddr>() {
         Ok(ip) => json!({ "type": "IPAddress", "value": ip }),
         Err(_) => json!({ "type": "NamedAddress", "value": text }),
     }
 }
 
-/// An entry of a Backend's `spec.endpoints`, from `IP:PORT`, `[IPV6]:PORT` or `HOSTNAME:PORT`.
-pub(crate) fn endpoint(text: &str) -> Option<Value> {
-    if let Ok(address) = text.parse::<SocketAddr>() {
-        return (address.port() > 0).then(|| json!({ "ip": address.ip(), "port": address.port() }));
-    }
-    let (host, port) = text.split_once(':')?;
-    let port = port.parse::<u16>().ok().filter(|port| *port > 0)?;
-    // Digits and dots alone are a mistyped IPv4 address.
-    let is_hostname = host.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c))
-        && host.chars().any(|c| c.is_ascii_alphabetic());
-    is_hostname.then(|| json!({ "hostname": host, "port": port }))
-}
-
 /// A Gateway of Guideway's class. Without addresses it gets the default ones.
-pub(crate) fn gateway(metadata: &Value, addresses: &[Value], listeners: &[Value]) -> Value {
+pub(crate) fn gateway(metadata: &Value, addresses: Option<Vec<String>>, listeners: &[Value]) -> Value {
     let mut spec = json!({ "gatewayClassName": "guideway" });
-    if !addresses.is_empty() {
-        spec["addresses"] = json!(addresses);
+    if let Some(addresses) = addresses {
+        spec["addresses"] = addresses.iter().map(|text| address(text)).collect();
     }
     spec["listeners"] = json!(listeners);
     object(GATEWAY_API, "Gateway", metadata, &spec)
@@ -81,8 +70,12 @@ pub(crate) fn route(metadata: &Value, protocol: Protocol, gateway: &str, hostnam
     object(GATEWAY_API, &protocol.route_kind(), metadata, &spec)
 }
 
-pub(crate) fn backend(metadata: &Value, endpoints: &[Value], health_check: Option<Value>) -> Value {
-    let mut spec = json!({ "endpoints": endpoints });
+pub(crate) fn backend(metadata: &Value, endpoints: Vec<BackendEndpoint>, health_check: Option<Value>) -> Value {
+    let spec = BackendSpec {
+        endpoints,
+        ..BackendSpec::default()
+    };
+    let mut spec = spec.to_manifest();
     if let Some(health_check) = health_check {
         spec["healthCheck"] = health_check;
     }
@@ -105,33 +98,19 @@ pub(crate) fn object(api_version: &str, kind: &str, metadata: &Value, spec: &Val
     json!({ "apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec })
 }
 
-/// `gateway/db`
-pub(crate) fn reference(object: &Value) -> String {
-    let kind = object["kind"].as_str().unwrap_or_default().to_lowercase();
-    format!("{kind}/{}", object["metadata"]["name"].as_str().unwrap_or_default())
+/// Whether a manifest has the kind and the name of a stored object.
+pub(crate) fn is_for(manifest: &Value, object: &Object) -> bool {
+    manifest["kind"] == object.kind().info().name && manifest["metadata"]["name"] == object.meta().name
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Identifies a stored object, for a deletion.
+pub fn identity(object: &Object) -> Value {
+    let metadata = json!({"name": object.meta().name, "namespace": object.meta().namespace});
+    let info = object.kind().info();
+    json!({"apiVersion": info.api_version(), "kind": info.name, "metadata": metadata})
+}
 
-    #[test]
-    fn endpoint_needs_host_and_port() {
-        assert_eq!(endpoint("10.0.0.1:80"), Some(json!({"ip": "10.0.0.1", "port": 80})));
-        assert_eq!(endpoint("[::1]:80"), Some(json!({"ip": "::1", "port": 80})));
-        assert_eq!(endpoint("db.lan:80"), Some(json!({"hostname": "db.lan", "port": 80})));
-        for wrong in [
-            "",
-            "db",
-            ":80",
-            "db:0",
-            "db:65536",
-            "10.0.0.1:0",
-            "10.0.0.256:80",
-            "fe::1:80",
-            "a b:80",
-        ] {
-            assert_eq!(endpoint(wrong), None, "{wrong}");
-        }
-    }
+/// `gateway/db`
+pub(crate) fn reference(object: &Object) -> String {
+    format!("{}/{}", object.kind().info().name.to_lowercase(), object.meta().name)
 }

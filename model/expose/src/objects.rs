@@ -77,7 +77,7 @@ impl Service {
             .unwrap_or_else(|| self.default_check(self.forwarding));
         let mut backend = manifest::backend(
             &self.metadata(),
-            &self.backend_endpoints(),
+            self.backend_endpoints(),
             check.manifest(&self.hostnames),
         );
         if let Some(interval) = &self.check_interval {
@@ -129,13 +129,12 @@ impl Service {
                 (self.ports.iter()).map(|port| manifest::listener(&self.name_for(&name, *port), protocol, *port)),
             );
         }
-        let addresses: Vec<Value> = self.addresses.iter().map(|text| manifest::address(text)).collect();
-        let mut gateway = manifest::gateway(&self.metadata(), &addresses, &listeners);
-        // An omitted list would stay if another field manager owns it too.
-        if self.reset.contains(&Setting::Addresses) {
-            gateway["spec"]["addresses"] = addresses.into();
-        }
-        gateway
+        manifest::gateway(&self.metadata(), self.requested_addresses(), &listeners)
+    }
+
+    /// After a reset it is empty, because an omitted list would stay if another field manager owns it too.
+    pub(crate) fn requested_addresses(&self) -> Option<Vec<String>> {
+        (!self.addresses.is_empty() || self.reset.contains(&Setting::Addresses)).then(|| self.addresses.clone())
     }
 
     pub(crate) fn route(&self, protocol: Protocol) -> Value {

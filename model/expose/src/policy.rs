@@ -1,7 +1,9 @@
 //! The fields `clientPolicy` and `backendPolicy`: the settings of a policy that no other field of a service has.
 
+use guideway_resources::resource::{Authorization, BackendAffinity, ClientIpAffinity};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
-use serde_json::{Map, Value};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
 
 use crate::{Error, Naming, invalid};
 
@@ -64,6 +66,33 @@ impl Field {
         }
         rest
     }
+}
+
+pub(crate) fn acl(policy_spec: &Value) -> Option<Authorization> {
+    Authorization::deserialize(&policy_spec["authorization"]).ok()
+}
+
+/// The part of a ClientTrafficPolicy's `spec` that belongs in `clientPolicy`.
+pub fn client_settings(spec: &Value) -> Map<String, Value> {
+    let is_allow_list = acl(spec).is_some_and(|acl| acl.allowed().is_some());
+    CLIENT.of(spec, if is_allow_list { &["authorization"] } else { &[] })
+}
+
+/// The part of a BackendTrafficPolicy's `spec` that belongs in `backendPolicy`.
+pub fn backend_settings(spec: &Value) -> Map<String, Value> {
+    let mut implied = Vec::new();
+    if spec["affinity"]["type"] == "ClientIP" {
+        // The field `affinity` stands for the type, with the defaults that the API stores beside it.
+        let usual = json!({ "affinity": BackendAffinity { client_ip: Some(ClientIpAffinity::default()), ..BackendAffinity::default() } });
+        implied = vec![
+            "affinity.replication",
+            "affinity.clientIP.ipv4PrefixLength",
+            "affinity.clientIP.ipv6PrefixLength",
+        ];
+        implied.retain(|path| spec.pointer(&pointer(path)) == usual.pointer(&pointer(path)));
+        implied.push("affinity.type");
+    }
+    BACKEND.of(spec, &implied)
 }
 
 /// The schema of a policy's `spec` without its targets.

@@ -1,8 +1,7 @@
 //! Well-known ports whose servers need more than the defaults.
 
-use serde_json::Value;
-
-use crate::{Error, Forwarding, Service, Setting, Spec, check, invalid};
+use crate::stored::Stored;
+use crate::{Error, Forwarding, Service, Setting, check, invalid};
 
 /// The setting that a server needs in its service.
 #[derive(Clone, Copy)]
@@ -66,7 +65,7 @@ const OPEN_RELAY: &str = "a mail server that trusts its subnet would become an o
 
 impl Service {
     fn has_port(&self, port: u16) -> bool {
-        self.ports.contains(&port) || self.endpoints.iter().any(|endpoint| endpoint["port"] == port)
+        self.ports.contains(&port) || self.endpoints.iter().any(|endpoint| endpoint.port == port)
     }
 
     fn shows_clients(&self) -> bool {
@@ -76,13 +75,10 @@ impl Service {
     }
 
     /// Refuses to let every client reach such a server from the load balancer's address, unless the stored service does so already.
-    pub(crate) fn check_client_address(
-        &self,
-        stored: Option<&Spec>,
-        client_policy: &Value,
-        reset: &[Setting],
-    ) -> Result<(), Error> {
-        let had_acl = client_policy["spec"].get("authorization").is_some();
+    pub(crate) fn check_client_address(&self, objects: &Stored<'_>, reset: &[Setting]) -> Result<(), Error> {
+        let stored = objects.describe();
+        let stored = stored.as_ref();
+        let had_acl = (objects.client_policy).is_some_and(|policy| policy.spec.authorization.is_some());
         let was_open = |port: u16| {
             stored.is_some_and(|old| {
                 let mut endpoints = old.endpoints.iter();
@@ -125,9 +121,8 @@ impl Service {
     }
 
     /// Refuses to make a database a single writer by the default check, which a replica passes too.
-    pub(crate) fn check_writer_port(&self, backend: &Value) -> Result<(), Error> {
-        let is_default =
-            backend.is_null() || check::shown(&backend["spec"]["healthCheck"]).is_some_and(|check| check == "tcp");
+    pub(crate) fn check_writer_port(&self, stored: &Stored<'_>) -> Result<(), Error> {
+        let is_default = stored.backend.is_none() || check::shown(stored.health_check()).as_deref() == Some("tcp");
         match DATABASES
             .into_iter()
             .find(|(port, _)| is_default && self.has_port(*port))

@@ -1,5 +1,6 @@
 //! Requests for new services. Updates need field managers, so the API's tests have those.
 
+use guideway_resources::object::FieldValidation;
 use serde_json::json;
 
 use super::*;
@@ -11,6 +12,24 @@ fn db(mut spec: Value) -> Result<Plan, Error> {
         }
     }
     plan("shop", "db", &spec, &[], Naming::Fields)
+}
+
+/// The objects of a new service, as the API stores them.
+fn stored(spec: Value) -> Vec<Object> {
+    let decode = |manifest: Value| {
+        let kind = KINDS.into_iter().find(|kind| manifest["kind"] == kind.info().name);
+        Object::decode(kind.expect("a kind"), manifest, FieldValidation::Strict)
+            .expect("valid")
+            .object
+    };
+    db(spec).expect("a plan").objects.into_iter().map(decode).collect()
+}
+
+/// The same objects, written by other means.
+fn foreign(spec: Value) -> Vec<Object> {
+    let mut objects = stored(spec);
+    objects.iter_mut().for_each(|object| object.meta_mut().labels.clear());
+    objects
 }
 
 #[test]
@@ -84,26 +103,26 @@ fn a_service_reads_back_as_it_was_requested() {
         |check| json!({"ports": [1], "protocol": "TCP", "endpoints": ["a:1"], "singleWriter": true, "check": check}),
     ));
     for spec in specs {
-        let objects = db(spec.clone()).expect("a plan").objects;
-        assert_eq!(json!(describe("db", &objects)), spec);
+        assert_eq!(json!(describe("db", &stored(spec.clone()))), spec);
     }
 }
 
 #[test]
 fn objects_of_other_owners_are_not_overwritten() {
     let spec = json!({"ports": [80, 81], "endpoints": ["10.0.0.1"]});
-    let route = json!({"kind": "TCPRoute", "metadata": {"name": "db-81"}});
+    let mut route = foreign(spec.clone());
+    route.retain(|object| object.meta().name == "db-81");
     assert!(may_belong("db", "db-81") && !may_belong("db", "db-two"));
     let object = "tcproute/db-81".to_owned();
     assert_eq!(
-        plan("shop", "db", &spec, &[route], Naming::Fields).expect_err("taken"),
+        plan("shop", "db", &spec, &route, Naming::Fields).expect_err("taken"),
         Error::NameTaken { object }
     );
 }
 
 #[test]
 fn an_update_of_objects_from_manifests_names_the_object() {
-    let stored = ["Gateway", "Backend"].map(|kind| json!({"kind": kind, "metadata": {"name": "db"}}));
+    let stored = foreign(json!({}));
     for spec in [
         json!({"weights": {"10.0.0.1": 3}}),
         json!({"addEndpoints": ["10.0.0.2:80"]}),

@@ -125,7 +125,7 @@ fn expand_lists(
         if stored.is_empty() {
             return Err(Status::not_found(&target.resource, target.name()).within(&path));
         }
-        for object in stored {
+        for object in stored.iter().map(exposed_services::encoded) {
             expansion.push("deletions", &mut deleted, object, (&path, true));
         }
     }

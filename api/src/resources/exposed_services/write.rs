@@ -8,9 +8,10 @@ use guideway_resources::validation::{Cause, CauseReason};
 use guideway_resources::{Kind, Object, ObjectKey};
 use guideway_state::State;
 use guideway_status::condition::enumerate;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{encode, foreign_objects, status, stored_objects};
+use super::{encode, encoded, foreign_objects, status, stored_objects};
 use crate::context::Server;
 use crate::http::blocking::blocking;
 use crate::http::body::Payload;
@@ -63,14 +64,10 @@ pub(super) async fn write(
             Err(status) if status.is_conflict() && !status.is_field_conflict() => continue,
             result => result?.map_err(Status::collision)?,
         };
-        for applied in &change.objects {
-            let same = |one: &Value| {
-                ["/kind", "/metadata/name"]
-                    .iter()
-                    .all(|path| one.pointer(path) == applied.object.0.pointer(path))
-            };
-            stored.retain(|object| !same(object));
-            stored.extend((applied.result != ApplyResult::Deleted).then(|| applied.object.0.clone()));
+        stored.retain(|object| !plan.deletions.contains(&guideway_expose::identity(object)));
+        for written in written_objects(&change) {
+            stored.retain(|object| object.key() != written.key());
+            stored.push(written);
         }
         let status = writer.status(plan, change, &stored);
         let service = encode(target, writer.name, &stored, status).unwrap_or_default();
@@ -104,7 +101,7 @@ pub(super) async fn delete(
         return Err(Status::not_found(&target.resource, writer.name));
     }
     let spec = ChangeSetSpec {
-        deletions: json!(stored),
+        deletions: stored.iter().map(encoded).collect(),
         ..ChangeSetSpec::default()
     };
     let (change, warnings) = writer.submit(spec, options.dry_run).await?;
@@ -120,11 +117,7 @@ pub(super) async fn delete(
 
 /// Refuses to pick among address pools by their names: one may be public, and the other private.
 pub(in crate::resources) fn check_address_pool(state: &State, gateway: &ObjectKey, plan: &Plan) -> Result<(), Cause> {
-    let wanted = plan.objects.iter().find(|object| object["kind"] == "Gateway");
-    let takes_any = match (
-        wanted.and_then(|gateway| gateway["spec"]["addresses"].as_array()),
-        state.get(gateway),
-    ) {
+    let takes_any = match (&plan.addresses, state.get(gateway)) {
         (Some(addresses), Some(Object::Gateway(stored))) => addresses.is_empty() && !stored.spec.addresses.is_empty(),
         (Some(addresses), _) => addresses.is_empty(),
         (None, stored) => stored.is_none(),
@@ -161,6 +154,13 @@ fn receive<'a>(target: &'a Target, payload: &Payload) -> Result<Received<'a>, St
     Ok(received)
 }
 
+fn written_objects(change: &ChangeSetStatus) -> Vec<Object> {
+    let written = (change.objects.iter()).filter(|applied| applied.result != ApplyResult::Deleted);
+    written
+        .filter_map(|applied| Object::deserialize(&applied.object.0).ok())
+        .collect()
+}
+
 fn respond(target: &Target, code: StatusCode, service: Value, warnings: &[String]) -> Response<Body> {
     let mut response = response::json(code, &target.view.one(target, service));
     response::warn(&mut response, warnings);
@@ -194,7 +194,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Plans a request against the service's objects, and those of other owners whose names it may need.
-    async fn plan(&self, state: &State, received: &Received<'_>, mut stored: Vec<Value>) -> Result<Plan, Status> {
+    async fn plan(&self, state: &State, received: &Received<'_>, mut stored: Vec<Object>) -> Result<Plan, Status> {
         let (namespace, name) = (self.target.namespace.clone().unwrap_or_default(), self.name.to_owned());
         stored.extend(foreign_objects(state, &namespace, &name));
         let spec = received.body["spec"].clone();
@@ -214,16 +214,16 @@ impl<'a> Writer<'a> {
     async fn apply(
         &self,
         plan: &Plan,
-        stored: &[Value],
+        stored: &[Object],
     ) -> Result<Result<(ChangeSetStatus, Vec<String>), String>, Status> {
         let mut objects = json!(plan.objects);
         // The plan has the stored endpoints, so it must not undo a change that another node has made to them since.
         if let Some(backend) = stored
             .iter()
-            .find(|one| one["kind"] == "Backend" && one["metadata"]["name"] == self.name)
+            .find(|one| one.kind() == Kind::Backend && one.meta().name == self.name)
             && objects[0]["kind"] == "Backend"
         {
-            objects[0]["metadata"]["resourceVersion"] = backend["metadata"]["resourceVersion"].clone();
+            objects[0]["metadata"]["resourceVersion"] = backend.meta().resource_version.to_string().into();
         }
         let spec = || ChangeSetSpec {
             objects: objects.clone(),
@@ -241,13 +241,11 @@ impl<'a> Writer<'a> {
             self.target.caller.clear_audited();
         }
         let (change, warnings) = tried?;
-        Ok(
-            match guideway_expose::rejection(change.objects.iter().map(|applied| &applied.object.0)) {
-                Some(problem) => Err(problem),
-                None if self.parameters.dry_run => Ok((change, warnings)),
-                None => Ok(self.submit(spec(), false).await?),
-            },
-        )
+        Ok(match guideway_expose::rejection(&written_objects(&change)) {
+            Some(problem) => Err(problem),
+            None if self.parameters.dry_run => Ok((change, warnings)),
+            None => Ok(self.submit(spec(), false).await?),
+        })
     }
 
     async fn submit(&self, mut spec: ChangeSetSpec, dry_run: bool) -> Result<(ChangeSetStatus, Vec<String>), Status> {
@@ -268,7 +266,7 @@ impl<'a> Writer<'a> {
         change_sets::submit(self.server, self.target, &parameters, &set.named_by_kind().of_service()).await
     }
 
-    fn status(&self, plan: Plan, change: ChangeSetStatus, objects: &[Value]) -> ServiceStatus {
+    fn status(&self, plan: Plan, change: ChangeSetStatus, objects: &[Object]) -> ServiceStatus {
         let current = match self.parameters.dry_run {
             true => ServiceStatus {
                 manifests: plan.objects.into_iter().map(RawObject).collect(),

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use guideway_resources::Kind;
+use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_wire::object_head::ObjectHead;
 use serde_json::{Value, json};
 
 use crate::configuration::{self, Entry};
@@ -27,16 +28,25 @@ pub(super) fn manifests(entries: &[Entry]) -> Vec<Value> {
 }
 
 fn short_form([namespace, name]: [&str; 2], entries: &[&Entry]) -> Option<Value> {
-    let is_policy = |entry: &Entry| matches!(entry.kind, Kind::ClientTrafficPolicy | Kind::BackendTrafficPolicy);
-    let described = entries.iter().map(|entry| match is_policy(entry) {
-        true => entry.without_defaults(),
-        false => entry.manifest.clone(),
-    });
-    let mut spec = json!(guideway_expose::describe(name, &Vec::from_iter(described))?);
-    let stored = normalized(entries.iter().map(|entry| entry.without_defaults()))?;
+    let objects = entries
+        .iter()
+        .map(|entry| configuration::decode(entry.kind, &entry.without_defaults()));
+    let objects: Vec<Object> = objects.collect::<Option<_>>()?;
+    let mut spec = guideway_expose::describe(name, &objects)?;
+    for entry in entries.iter().filter(|entry| entry.name()[1] == name) {
+        let settings = || entry.without_defaults()["spec"].take();
+        match entry.kind {
+            Kind::ClientTrafficPolicy => spec.client_policy = guideway_expose::client_settings(&settings()),
+            Kind::BackendTrafficPolicy => spec.backend_policy = guideway_expose::backend_settings(&settings()),
+            _ => {}
+        }
+    }
+    let mut spec = json!(spec);
+    let stored = normalized(&objects);
     let is_exact = |spec: &Value| {
-        let plan = guideway_expose::plan_whole(namespace, name, spec, &[]);
-        plan.is_ok_and(|plan| normalized(plan.objects).as_ref() == Some(&stored))
+        let plan = guideway_expose::plan_whole(namespace, name, spec, &[]).ok();
+        let planned = plan.and_then(|plan| plan.objects.iter().map(decode).collect::<Option<Vec<Object>>>());
+        planned.is_some_and(|planned| normalized(&planned) == stored)
     };
     if !is_exact(&spec) {
         return None;
@@ -63,16 +73,13 @@ fn short_form([namespace, name]: [&str; 2], entries: &[&Entry]) -> Option<Value>
     ))
 }
 
-/// The objects as the API would store them, by kind and name.
-fn normalized(manifests: impl IntoIterator<Item = Value>) -> Option<BTreeMap<(Kind, String), Value>> {
-    let mut objects = BTreeMap::new();
-    for manifest in manifests {
-        let kind = guideway_expose::KINDS
-            .into_iter()
-            .find(|kind| manifest["kind"] == kind.info().name)?;
-        let object = configuration::decode(kind, &manifest)?;
-        let encoded = configuration::without_server_fields(object.encode(kind.info().version));
-        objects.insert((kind, object.meta().name.clone()), encoded);
-    }
-    Some(objects)
+fn decode(manifest: &Value) -> Option<Object> {
+    let head = ObjectHead::of(manifest);
+    configuration::decode(Kind::by_name(head.group(), &head.kind)?, manifest)
+}
+
+/// The objects without the fields that the server maintains.
+fn normalized(objects: &[Object]) -> BTreeMap<ObjectKey, Value> {
+    let fields = |object: &Object| configuration::without_server_fields(object.encode(object.kind().info().version));
+    objects.iter().map(|object| (object.key(), fields(object))).collect()
 }
