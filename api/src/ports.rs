@@ -29,7 +29,7 @@ mod user_events;
 
 pub use self::audit::{AuditLine, AuditLogs, AuditPage, AuditPosition, AuditQuery, AuditTest, FoundAuditLines};
 pub use self::diagnostics::{DiagnosticFiles, NodeDiagnostics};
-pub use self::probes::{FoundProbes, Probes};
+pub use self::probes::{FoundProbes, ProbeAge, Probes};
 pub use self::rollouts::{FoundRollout, RolloutQuery, RouteObservation};
 pub use self::sessions::{
     ClosedSessions, FoundEvents, FoundSessions, NodeSilent, SessionImpact, Sessions, TriedChange,

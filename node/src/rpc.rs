@@ -95,6 +95,8 @@ pub(crate) enum RpcRequest {
     Diagnostics,
     /// The last probe result and the ejections of an endpoint.
     Met(CheckTarget),
+    /// The same. If that result is old, the node also brings its next probe forward.
+    FreshProbe(CheckTarget),
     /// Starts or renews a packet trace, and reads its events.
     Trace(TraceQuery),
     /// Its traffic statistics.

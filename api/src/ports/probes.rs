@@ -7,7 +7,16 @@ use guideway_plan::health::{CheckTarget, Met};
 /// Queries the nodes' health check results. Implementations time out each node after a few seconds.
 pub trait Probes: Send + Sync + 'static {
     /// Every live node's last probe and passive check results for an endpoint.
-    fn met(&self, watched: CheckTarget) -> BoxFuture<'_, FoundProbes>;
+    fn met(&self, watched: CheckTarget, age: ProbeAge) -> BoxFuture<'_, FoundProbes>;
+}
+
+/// How recent a probe the caller needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProbeAge {
+    /// The request does not change when the nodes probe.
+    Any,
+    /// A node whose last probe is old probes again at once, so a later request finds a new result.
+    Fresh,
 }
 
 /// The nodes' health check results.

@@ -19,7 +19,7 @@ use crate::http::names::{node_name, unresponsive_warning};
 use crate::http::query::Parameters;
 use crate::http::response;
 use crate::http::status::Status;
-use crate::ports::FoundProbes;
+use crate::ports::{FoundProbes, ProbeAge};
 use crate::request::selection::Selection;
 use crate::request::target::Target;
 use crate::resources::computed::Listing;
@@ -52,7 +52,7 @@ pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameter
     let state = server.state(parameters.freshness()?).await?;
     let found = rows(&state, target.namespace.as_deref()).find(|row| row.name == target.name());
     let row = found.ok_or_else(|| Status::not_found(&target.resource, target.name()))?;
-    let probes = server.cluster.met(row.watched.clone()).await;
+    let probes = server.cluster.met(row.watched.clone(), ProbeAge::Any).await;
     let mut status = row.status(&state);
     let route = state.get(row.route).map(|route| route.meta().uid.clone());
     add_local_health(&mut status, &state, &probes, route.as_ref());

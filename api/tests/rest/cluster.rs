@@ -11,8 +11,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use guideway_api::ports::{
     AuditLogs, AuditQuery, BackupPieces, ClosedSessions, Cluster, Committed, FoundAuditLines, FoundClosed, FoundEvents,
-    FoundProbes, FoundRollout, FoundSessions, FoundUserEvents, NodeSilent, Probes, ProposeFailure, ReadFailure,
-    ReadinessCheck, RolloutQuery, SessionImpact, Sessions, TriedChange, UserEvents,
+    FoundProbes, FoundRollout, FoundSessions, FoundUserEvents, NodeSilent, ProbeAge, Probes, ProposeFailure,
+    ReadFailure, ReadinessCheck, RolloutQuery, SessionImpact, Sessions, TriedChange, UserEvents,
 };
 use guideway_api::{AuditLog, Limits, Options, Transport, router, serve};
 use guideway_identity::{ApiToken, CookieKey, SealingKeys};
@@ -260,7 +260,7 @@ impl Cluster for MemoryCluster {
 }
 
 impl Probes for MemoryCluster {
-    fn met(&self, watched: CheckTarget) -> BoxFuture<'_, FoundProbes> {
+    fn met(&self, watched: CheckTarget, _: ProbeAge) -> BoxFuture<'_, FoundProbes> {
         let state = self.state();
         let is_down = state.is_down(&watched);
         let last = LastProbe {

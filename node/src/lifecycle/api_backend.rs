@@ -10,8 +10,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use guideway_api::ports::{
     AuditLogs, AuditQuery, BackupPieces, Cluster, Committed, FoundAuditLines, FoundClosed, FoundProbes, FoundRollout,
-    FoundStats, FoundUserEvents, NodeDiagnostics, Probes, ProposeFailure, ReadFailure, ReadinessCheck, RolloutQuery,
-    Staleness, TraceResponse, UserEvents,
+    FoundStats, FoundUserEvents, NodeDiagnostics, ProbeAge, Probes, ProposeFailure, ReadFailure, ReadinessCheck,
+    RolloutQuery, Staleness, TraceResponse, UserEvents,
 };
 use guideway_consensus::{Consensus, LeaderContact, ProposeError, Quorum, ReadError};
 use guideway_plan::Explanation;
@@ -265,9 +265,12 @@ impl Cluster for ConsensusCluster {
 }
 
 impl Probes for ConsensusCluster {
-    fn met(&self, watched: CheckTarget) -> BoxFuture<'_, FoundProbes> {
+    fn met(&self, watched: CheckTarget, age: ProbeAge) -> BoxFuture<'_, FoundProbes> {
         async move {
-            let request = RpcRequest::Met(watched);
+            let request = match age {
+                ProbeAge::Any => RpcRequest::Met(watched),
+                ProbeAge::Fresh => RpcRequest::FreshProbe(watched),
+            };
             let results = self.rpc.call_all(&request, |response| match response {
                 RpcResponse::Met(met) => Some(met),
                 _ => None,

@@ -26,7 +26,7 @@ use super::{Phase, RpcRequest, RpcResponse, addresses, encode, rebalance, rollou
 use crate::data_path::DataPath;
 use crate::telemetry::user_events::UserEventLog;
 
-/// A request for an older result brings the next probe forward.
+/// A request for a fresh probe that finds an older result brings the next probe forward.
 const OLD_PROBE_MS: u64 = 2000;
 
 /// Handles RPCs from peers and from this node.
@@ -198,6 +198,13 @@ impl RpcServer {
             | RpcRequest::AddressUse(_)
             | RpcRequest::Rollout(_) => None,
             RpcRequest::Met(watched) => Some(RpcResponse::Met(self.probe_status(data_plane, &watched)?)),
+            RpcRequest::FreshProbe(watched) => {
+                let met = self.probe_status(data_plane, &watched)?;
+                if met.probe.as_ref().is_none_or(|probe| probe.age_ms > OLD_PROBE_MS) {
+                    self.phase.borrow().prober()?.hurry([&watched]);
+                }
+                Some(RpcResponse::Met(met))
+            }
             RpcRequest::TrafficStats(query) => Some(RpcResponse::TrafficStats(data_plane.traffic_stats(&query))),
             RpcRequest::ClosedSessions(query) => {
                 let mut sessions = data_plane.closed_sessions(&query);
@@ -211,12 +218,7 @@ impl RpcServer {
     }
 
     fn probe_status(&self, data_plane: &DataPlane, watched: &CheckTarget) -> Option<Met> {
-        let prober = self.phase.borrow().prober()?.clone();
-        let probe = prober.last(watched);
-        // The caller may be waiting for a current result, as after a drain.
-        if probe.as_ref().is_none_or(|probe| probe.age_ms > OLD_PROBE_MS) {
-            prober.hurry([watched]);
-        }
+        let probe = self.phase.borrow().prober()?.last(watched);
         let ejections = data_plane.ejections().into_iter();
         Some(Met {
             probe,

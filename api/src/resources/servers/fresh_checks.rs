@@ -12,6 +12,7 @@ use guideway_state::State;
 use tokio::time::Instant;
 
 use crate::context::Server;
+use crate::ports::ProbeAge;
 use crate::request::target::Target;
 
 /// The active checks of a server that no probe has passed since a time.
@@ -42,7 +43,7 @@ impl FreshChecks {
         while let Some(check) = self.pending.first() {
             let elapsed = self.since.elapsed();
             let is_fresh = |probe: &LastProbe| Duration::from_millis(probe.age_ms) < elapsed;
-            let found = server.cluster.met(check.clone()).await;
+            let found = server.cluster.met(check.clone(), ProbeAge::Fresh).await;
             let mut probes = found.met.iter().filter_map(|(_, met)| met.probe.as_ref());
             if !probes.any(|probe| probe.passed && is_fresh(probe)) {
                 return Some(format!(
