@@ -6,7 +6,8 @@
 mod diagnosis_level_6;
 
 use guideway_plan::diagnosis::{self, Cause, Finding};
-use guideway_resources::{level, validation};
+use guideway_resources::object::validate_update;
+use guideway_resources::{Object, level, validation};
 
 use crate::view::StateView;
 
@@ -81,10 +82,6 @@ pub const JOIN_TOKENS: Text = Text {
     level_6: "tokens to join with",
     current: "join tokens",
 };
-const TOKEN_IMMUTABLE: Text = Text {
-    level_6: "a token cannot speak for someone else or live longer; revoke it and create another",
-    current: "a token's user, groups, secret and expiry cannot change; revoke it and create another",
-};
 
 impl Text {
     /// The wording of the cluster's level.
@@ -114,17 +111,24 @@ pub fn advice(state: &dyn StateView, cause: Cause) -> &'static str {
     }
 }
 
-/// The errors of `validate_update`, which does not know the level, in the wording of the cluster's level.
-pub fn update_causes(state: &dyn StateView, mut causes: Vec<validation::Cause>) -> Vec<validation::Cause> {
-    if is_level_6(state) {
-        // Neither message quotes user input.
-        for cause in &mut causes {
-            if cause.field == "addressType" {
-                cause.message = cause.message.replace("FQDN", "Fqdn");
-            } else if cause.field == "spec" {
-                cause.message = cause.message.replace(TOKEN_IMMUTABLE.current, TOKEN_IMMUTABLE.level_6);
+/// The errors of [`validate_update`] in the wording of the cluster's level.
+pub fn update_causes(state: &dyn StateView, old: &Object, new: &Object) -> Vec<validation::Cause> {
+    let mut causes = validate_update(old, new);
+    if !is_level_6(state) {
+        return causes;
+    }
+    for cause in &mut causes {
+        let detail = match (old, new, cause.field.as_str()) {
+            (Object::EndpointSlice(old), Object::EndpointSlice(new), "addressType") => format!(
+                "it is {:?} and cannot become {:?}; create another EndpointSlice",
+                old.address_type, new.address_type
+            ),
+            (Object::ApiToken(_), _, "spec") => {
+                "a token cannot speak for someone else or live longer; revoke it and create another".to_owned()
             }
-        }
+            _ => continue,
+        };
+        cause.message = format!("field is immutable: {detail}");
     }
     causes
 }

@@ -10,7 +10,7 @@ use guideway_plan::node::{NodeId, NodeInfo};
 use guideway_resources::kind::Kind;
 use guideway_resources::level;
 use guideway_resources::meta::{Timestamp, Uid};
-use guideway_resources::object::{Object, ObjectKey, validate_update};
+use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{CONTROLLER_NAME, GatewayClass, Namespace};
 use guideway_status::overlay::keep_owned_status;
 use guideway_status::wording;
@@ -435,7 +435,7 @@ impl State {
         let stored = self.expect(&key, expected, uid)?;
         let replaced = match part {
             Part::Main => {
-                let causes = wording::update_causes(self, validate_update(stored, &object));
+                let causes = wording::update_causes(self, stored, &object);
                 if !causes.is_empty() {
                     return Err(Refusal::Invalid { key, causes });
                 }

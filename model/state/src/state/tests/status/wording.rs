@@ -1,7 +1,7 @@
 //! Stored messages that depend on the cluster level.
 
 use guideway_resources::kind::Kind;
-use guideway_resources::object::{FieldValidation, Object, validate_update};
+use guideway_resources::object::{FieldValidation, Object};
 use guideway_status::wording::update_causes;
 use serde_json::json;
 
@@ -31,7 +31,7 @@ fn update_error_keeps_level_6_wording() {
         ),
     ] {
         let world = World::at_level(level);
-        let causes = update_causes(&world.state, validate_update(&token("a"), &token("b")));
+        let causes = update_causes(&world.state, &token("a"), &token("b"));
         assert!(causes[0].message.ends_with(expected), "{causes:?}");
     }
 }
