@@ -70,7 +70,10 @@ fn health_defaults(before: &State, after: &State) -> Vec<LevelChange> {
         changes.extend((!what.is_empty()).then(|| LevelChange {
             object: route.to_string(),
             change: what.join("; "),
-            remedy: format!("in its healthCheck, set {}", remedies.join(", and ")),
+            remedy: format!(
+                "set {} in its healthCheck: edit the output of `guideway export`, and pass that to `guideway apply -f`",
+                remedies.join(" and ")
+            ),
         }));
     }
     changes

@@ -583,7 +583,8 @@ fn finalizing_names_the_new_defaults_with_the_fields_that_prevent_them() {
     let changes = |world: &World| crate::level_changes::level_changes(&world.state, level::CURRENT);
     assert_eq!(
         changes(&world)[0].remedy,
-        "in its healthCheck, set panicThreshold: 1, and active.interval: 500ms, and active.timeout: 500ms"
+        "set panicThreshold: 1 and active.interval: 500ms and active.timeout: 500ms in its healthCheck: edit the output of \
+         `guideway export`, and pass that to `guideway apply -f`"
     );
     world.replace(checked(
         2,
