@@ -39,12 +39,13 @@ fn section(page: &mut String, command: &Command, path: &str, connection: &str) {
     }
     *page += &format!("```text\n{}\n```\n", command.clone().render_usage());
     let subcommands: Vec<&Command> = command.get_subcommands().filter(|one| !one.is_hide_set()).collect();
-    if !subcommands.is_empty() {
+    // The sections of a group's few commands follow at once, so only the root needs an index.
+    if !path.contains(' ') {
         page.push_str("\n| command | description |\n|---|---|\n");
-    }
-    for subcommand in &subcommands {
-        let about = subcommand.get_about().map(ToString::to_string).unwrap_or_default();
-        *page += &row(subcommand.get_name(), &about);
+        for subcommand in &subcommands {
+            let about = subcommand.get_about().map(ToString::to_string).unwrap_or_default();
+            *page += &row(subcommand.get_name(), &about);
+        }
     }
     let arguments = command
         .get_arguments()

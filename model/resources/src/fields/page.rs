@@ -16,6 +16,24 @@ A field takes effect unless its last column says otherwise. **Warning** marks a 
 cannot take effect. Its *modes* are the [forwarding modes](../concepts/forwarding.md#what-is-refused) in which it works. A security setting that cannot be enforced fails closed, with a condition; see [TLS](../tasks/tls.md).
 ";
 
+/// The kinds that share fields with an earlier one: the start of those paths, and the sentence that replaces their rows.
+const REPEATED: [(Kind, &str, &str); 6] = [
+    (
+        Kind::ListenerSet,
+        "spec.listeners",
+        "`spec.listeners` has the fields of a Gateway's.",
+    ),
+    (Kind::UdpRoute, "", "It has the fields of a TCPRoute."),
+    (Kind::TlsRoute, "", "It also has the fields of a TCPRoute."),
+    (
+        Kind::BackendTrafficPolicy,
+        "spec.healthCheck.",
+        "`spec.healthCheck` has the fields of a Backend's.",
+    ),
+    (Kind::ClusterRole, "", "It has the fields of a Role."),
+    (Kind::ClusterRoleBinding, "", "It has the fields of a RoleBinding."),
+];
+
 /// A field of a schema.
 pub(super) struct Field {
     pub(super) path: String,
@@ -67,15 +85,24 @@ pub fn page() -> String {
             groups(kind),
             fields(kind).into_iter().filter(|field| !is_metadata(field)),
         );
-        let is_known = |row: &&str| row.starts_with("| `spec.healthCheck.") && page.contains(row);
-        let (known, own): (Vec<&str>, Vec<&str>) = text.split_inclusive('\n').partition(is_known);
-        page += &own.concat();
-        if !known.is_empty() {
-            page += "\n`spec.healthCheck` has the fields of a Backend's.\n";
+        match REPEATED.iter().find(|(repeating, ..)| *repeating == kind) {
+            Some((_, prefix, reference)) => page += &without_known_rows(&text, &page, prefix, reference),
+            None => page += &text,
         }
         page += &inherited_settings(kind);
     }
     page
+}
+
+/// A section without the rows under `prefix` that the page already has. `reference` says where those are.
+fn without_known_rows(section: &str, page: &str, prefix: &str, reference: &str) -> String {
+    let start = format!("| `{prefix}");
+    let is_known = |line: &&str| line.starts_with(&start) && page.contains(line);
+    let mut lines = Vec::from_iter(section.split_inclusive('\n').filter(|line| !is_known(line)));
+    if !lines.iter().any(|line| line.starts_with("| `")) {
+        lines.retain(|line| !line.starts_with('|'));
+    }
+    format!("{}\n\n{reference}\n", lines.concat().trim_end())
 }
 
 fn inherited_settings(kind: Kind) -> String {
