@@ -14,6 +14,7 @@ use axum::response::IntoResponse;
 use guideway_resources::Object;
 use guideway_state::Command;
 use guideway_state::command::Part;
+use guideway_wire::sign_in::SignedInUser;
 use serde_json::{Value, json};
 
 use crate::audit::{Event, Record};
@@ -240,16 +241,16 @@ pub(crate) fn clear_cookie(peer: Option<&Peer>, headers: &HeaderMap) -> Option<H
 }
 
 fn user_info(server: &Server, caller: &Caller, cookie: Option<&Cookie>) -> Value {
-    let mut info = json!({ "user": caller.user.name, "groups": caller.user.groups });
     let state = server.cluster.watch().borrow().state.clone();
-    if !super::authorization::can_list(&state, caller, "backends") {
-        info["namespaces"] = json!(guideway_state::rbac::bound_namespaces(&state, &caller.user));
-    }
-    if let Some(cookie) = cookie {
-        info["token"] = Value::from(cookie.token.as_str());
-        info["ends"] = Value::from(cookie.expires.to_string());
-    }
-    info
+    let bound = || guideway_state::rbac::bound_namespaces(&state, &caller.user);
+    let is_confined = !super::authorization::can_list(&state, caller, "backends");
+    json!(SignedInUser {
+        user: caller.user.name.clone(),
+        groups: caller.user.groups.clone(),
+        namespaces: is_confined.then(|| bound().into_iter().map(str::to_owned).collect()),
+        token: cookie.map(|cookie| cookie.token.clone()),
+        ends: cookie.map(|cookie| cookie.expires.to_string()),
+    })
 }
 
 fn with_cookie(server: &Server, body: Value, cookie: &Cookie, secure: bool) -> Response<Body> {

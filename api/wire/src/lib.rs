@@ -28,6 +28,7 @@ pub mod rollout;
 pub mod server;
 pub mod session;
 pub mod session_group;
+pub mod sign_in;
 pub mod switchover;
 pub mod table;
 pub mod traffic_stats;

@@ -8,7 +8,7 @@ use guideway_resources::object::FieldValidation;
 use guideway_resources::{Kind, Object};
 use guideway_state::built_in_roles::{ADDED_ROLES, BUILT_IN_ROLES};
 use guideway_state::history::is_recorded;
-use guideway_wire::object_head::ObjectHead;
+use guideway_wire::object_head::{HeadMetadata, ObjectHead};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
@@ -54,6 +54,7 @@ pub(super) enum Class {
 pub(super) struct Entry {
     pub(super) kind: Kind,
     pub(super) class: Class,
+    metadata: HeadMetadata,
     /// Without its status and the server's metadata.
     pub(super) manifest: Value,
 }
@@ -138,9 +139,10 @@ fn is_credential(kind: Kind) -> bool {
 
 impl Entry {
     fn new(kind: Kind, object: Value, scope: Scope<'_>) -> Entry {
-        let is_derived =
-            is_built_in(kind, &object) || decode(kind, &object).is_some_and(|decoded| !is_recorded(&decoded));
-        let is_credential = is_credential(kind) || tokens::binds_only_its_token(&object);
+        let decoded = decode(kind, &object);
+        let is_derived = is_built_in(kind, &object) || decoded.as_ref().is_some_and(|decoded| !is_recorded(decoded));
+        let is_credential = is_credential(kind) || decoded.as_ref().is_some_and(tokens::binds_only_its_token);
+        let metadata = ObjectHead::of(&object).metadata;
         let manifest = without_server_fields(object);
         let class = match kind {
             Kind::Drain | Kind::Ban | Kind::Rebalance => Class::Operation,
@@ -148,25 +150,31 @@ impl Entry {
             _ if is_credential && !scope.secrets => Class::Credential,
             _ => Class::Configuration,
         };
-        Entry { kind, class, manifest }
+        Entry {
+            kind,
+            class,
+            metadata,
+            manifest,
+        }
     }
 
     fn unreadable(kind: Kind) -> Entry {
         Entry {
             kind,
             class: Class::Unreadable,
+            metadata: HeadMetadata::default(),
             manifest: Value::Null,
         }
     }
 
     /// Its namespace and name.
     pub(super) fn name(&self) -> [&str; 2] {
-        ["namespace", "name"].map(|field| self.manifest["metadata"][field].as_str().unwrap_or_default())
+        [&self.metadata.namespace, &self.metadata.name]
     }
 
     /// The namespace and the name of the ExposedService that it belongs to.
     pub(super) fn service(&self) -> Option<[&str; 2]> {
-        let name = self.manifest["metadata"]["labels"][guideway_expose::LABEL].as_str()?;
+        let name = self.metadata.labels.get(guideway_expose::LABEL)?.as_str();
         (guideway_expose::KINDS.contains(&self.kind) && guideway_expose::may_belong(name, self.name()[1]))
             .then(|| [self.name()[0], name])
     }

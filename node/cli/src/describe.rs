@@ -123,10 +123,10 @@ async fn settings(
     let HeadMetadata { namespace, name, .. } = metadata;
     let kind = resource.kind.to_lowercase();
     let path = format!("{GROUP}/namespaces/{namespace}/effectivepolicies/{kind}.{name}");
-    let Some(policy) = client.find(&path).await? else {
+    let Some(EffectivePolicyBody { status, .. }) = client.find(&path).await? else {
         return Ok(rows);
     };
-    for setting in serde_json::from_value::<EffectivePolicyBody>(policy)?.status.settings {
+    for setting in status.settings {
         let value = setting.value.unwrap_or_else(|| "(you may not read it)".to_owned());
         rows.push([setting.field, setting.source, first_names(&setting.applies_to), value]);
     }

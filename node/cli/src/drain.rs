@@ -173,8 +173,8 @@ pub(super) async fn undrain(client: &Client, args: &UndrainArgs) -> Result<Strin
 
 /// `None` if there is no such server, or it has no drain.
 async fn find_drain(client: &Client, path: &str) -> Result<Option<ServerStatus>, RequestError> {
-    let server = client.find(path).await?.map(serde_json::from_value::<ServerBody>);
-    Ok(server.transpose()?.map(|server| server.status))
+    let server = client.find::<ServerBody>(path).await?;
+    Ok(server.map(|server| server.status))
 }
 
 /// Done with false if the drain has been cancelled.
@@ -248,7 +248,7 @@ impl TargetArgs {
         }
         let may_be_node = self.namespace.is_none() && !self.target.starts_with("server/");
         // A team may not read the nodes.
-        if may_be_node && let Ok(Some(_)) = client.find(&format!("{NODES}/{}", encoded(&self.target))).await {
+        if may_be_node && let Ok(true) = client.has(&format!("{NODES}/{}", encoded(&self.target))).await {
             return Target::Node(self.target.clone());
         }
         Target::Server {

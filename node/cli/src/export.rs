@@ -7,9 +7,8 @@ use std::net::IpAddr;
 
 use clap::Args;
 use guideway_client::{self as client, Client, addresses};
-use guideway_resources::Kind;
 use guideway_resources::resource::{AddressUserKind, FloatingAddress};
-use serde_json::Value;
+use guideway_resources::{Kind, Object};
 
 use super::configuration::{self, Class, Entry, Scope};
 use super::get::GetError;
@@ -72,9 +71,12 @@ fn omissions(entries: &[Entry]) -> Vec<String> {
 /// automatically assigned one last. Returns a warning about the latter addresses.
 fn order_gateways(gateways: &mut [Entry], addresses: &[FloatingAddress]) -> Option<String> {
     let named = |gateway: &Entry| -> Vec<IpAddr> {
-        let listed = gateway.manifest["spec"]["addresses"].as_array().into_iter().flatten();
+        let Some(Object::Gateway(gateway)) = configuration::decode(Kind::Gateway, &gateway.manifest) else {
+            return Vec::new();
+        };
+        let listed = gateway.spec.addresses.iter();
         listed
-            .filter_map(|address: &Value| address["value"].as_str()?.parse().ok())
+            .filter_map(|address| address.value.as_ref()?.parse().ok())
             .collect()
     };
     let mut automatic: BTreeMap<IpAddr, String> = BTreeMap::new();

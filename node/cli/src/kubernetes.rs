@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::{Args, Subcommand, ValueEnum};
 use guideway_kubernetes::kubeconfig::{self, KubeconfigError};
-use guideway_resources::resource::KubernetesSource;
+use guideway_resources::resource::{KubeconfigSecretRef, KubernetesEndpoints, KubernetesSource};
 use serde_json::json;
 
 use self::disconnect::DisconnectArgs;
@@ -142,26 +142,26 @@ fn read(args: &ConnectArgs) -> Result<String, ConnectError> {
 
 async fn connect(client: &Client, args: &ConnectArgs, kubeconfig: &str) -> Result<String, ConnectError> {
     let name = &args.name;
-    let secret = json!({"namespace": NAMESPACE, "name": format!("{name}-kubeconfig")});
     let path = format!("{GROUP}/kubernetessources/{}", encoded(name));
-    let stored = client.find(&path).await?.unwrap_or_default();
-    let kept = |setting, field: &str| {
-        stored["spec"]
-            .get(field)
-            .filter(|_| !args.reset.contains(&setting))
-            .cloned()
+    let stored: KubernetesSource = client.find(&path).await?.unwrap_or_default();
+    let keeps = |setting| !args.reset.contains(&setting);
+    let secret = KubeconfigSecretRef {
+        namespace: NAMESPACE.to_owned(),
+        name: format!("{name}-kubeconfig"),
     };
     let endpoints = match args.endpoints {
-        Some(Endpoints::Pod) => json!("Pod"),
-        Some(Endpoints::NodePort) => json!("NodePort"),
-        Some(Endpoints::DirectReturn) => json!("DirectReturn"),
-        None => kept(Setting::Endpoints, "endpoints").unwrap_or_else(|| json!("Pod")),
+        None if keeps(Setting::Endpoints) => stored.spec.endpoints,
+        None | Some(Endpoints::Pod) => KubernetesEndpoints::Pod,
+        Some(Endpoints::NodePort) => KubernetesEndpoints::NodePort,
+        Some(Endpoints::DirectReturn) => KubernetesEndpoints::DirectReturn,
     };
     let namespaces = match args.namespaces.as_slice() {
-        [] => kept(Setting::Namespaces, "namespaces").unwrap_or_else(|| json!([])),
-        namespaces => json!(namespaces),
+        [] if keeps(Setting::Namespaces) => &stored.spec.namespaces,
+        namespaces => namespaces,
     };
-    let adopts = args.services_without_class || kept(Setting::ServicesWithoutClass, "servicesWithoutClass").is_some();
+    let adopts =
+        args.services_without_class || (stored.spec.services_without_class && keeps(Setting::ServicesWithoutClass));
+    // An omitted default would not replace the value of another field manager.
     let spec = json!({
         "kubeconfigSecretRef": secret, "endpoints": endpoints, "namespaces": namespaces,
         "servicesWithoutClass": adopts, "disconnect": false,

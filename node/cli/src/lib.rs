@@ -247,7 +247,8 @@ struct ServerArgs {
     /// API URL of any node. Default: GUIDEWAY_SERVER, then the kubeconfig's server
     #[arg(long, value_name = "URL", conflicts_with = "config", global = true)]
     server: Option<String>,
-    /// Configuration file of a local node; connects to that node's API
+    /// Configuration file of a local node; connects to that node's API. Without it, GUIDEWAY_CONFIG names the node whose
+    /// admin.kubeconfig is the default
     #[arg(long, value_name = "FILE", global = true)]
     config: Option<PathBuf>,
     /// Kubeconfig with the credentials. Default: KUBECONFIG (ignored with --config), then admin.kubeconfig in the data
@@ -501,11 +502,17 @@ where
     Ok(done)
 }
 
-/// Loads `path`, or else the default file if it exists, or else the built-in defaults.
-fn config_or_default(path: Option<&Path>) -> Result<Config, Failure> {
+/// The file of `--config`, or else that of GUIDEWAY_CONFIG.
+fn named_config(flag: Option<&Path>) -> Option<PathBuf> {
+    let variable = std::env::var_os("GUIDEWAY_CONFIG").filter(|path| !path.is_empty());
+    flag.map(Path::to_owned).or(variable.map(PathBuf::from))
+}
+
+/// Loads the named file, or else the default file if it exists, or else the built-in defaults.
+fn config_or_default(flag: Option<&Path>) -> Result<Config, Failure> {
     let default = Path::new(DEFAULT_CONFIG);
-    match path {
-        Some(path) => load(path),
+    match named_config(flag) {
+        Some(path) => load(&path),
         None if default.exists() => load(default),
         // `name` is the only required key.
         None => Ok(Config::parse(default, "name = \"any\"").map_err(LoadError::from)?.0),

@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use guideway_client::token_cache::{self, ProviderSettings, TokenCache, TokenCacheError};
+use guideway_client::token_cache::{self, TokenCache, TokenCacheError};
 use guideway_client::{self as client, Access, AccessError, Client, RequestError};
 use guideway_oidc::{Claims, IdTokenError, OFFLINE_ACCESS, Provider, ProviderError, Tokens};
 use guideway_system::text::{shell, terminal};
+use guideway_wire::sign_in::{ProviderList, ProviderSettings, SignedInUser};
 use serde_json::json;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -125,8 +126,7 @@ async fn login(args: &LoginArgs) -> Result<String, LoginError> {
         let text = kubeconfig::render(&server, &cluster_authority, &json!({ "token": token }));
         Access::from_text(&path, &text, None).map(|access| Client::new(access, REQUEST_TIMEOUT))
     };
-    let mut listed = connect(None)?.get("/sign-in/oidc").await?;
-    let providers = serde_json::from_value(listed["providers"].take()).unwrap_or_default();
+    let ProviderList { providers } = connect(None)?.read("/sign-in/oidc").await?;
     let last_name = last.as_ref().map(|last| last.provider.name.as_str());
     let provider = choose(providers, args.provider.as_deref(), last_name)?;
     let is_known = |last: &&TokenCache| last.provider.name == provider.name;
@@ -135,7 +135,7 @@ async fn login(args: &LoginArgs) -> Result<String, LoginError> {
         .filter(is_known)
         .is_some_and(|last| last.needs_offline_access);
     let tokens = sign_in(&provider, args, &mut needs_offline_access).await?;
-    let user = match connect(Some(&tokens.id_token))?.get("/sign-in").await {
+    let SignedInUser { user, .. } = match connect(Some(&tokens.id_token))?.read("/sign-in").await {
         Err(error) if error.has_status(hyper::StatusCode::UNAUTHORIZED) => return Err(LoginError::Rejected),
         other => other?,
     };
@@ -156,7 +156,7 @@ async fn login(args: &LoginArgs) -> Result<String, LoginError> {
     cache.write(&cache_path)?;
     Ok(format!(
         "Signed in as {}.\nUse the API: export KUBECONFIG={}\n",
-        terminal::field(user["user"].as_str().unwrap_or_default()),
+        terminal::field(&user),
         shell::word(&path.display().to_string())
     ))
 }
@@ -202,7 +202,7 @@ async fn sign_in(
     args: &LoginArgs,
     needs_offline_access: &mut bool,
 ) -> Result<Tokens, LoginError> {
-    let provider = settings.discover().await?;
+    let provider = token_cache::discover(settings).await?;
     let is_offline =
         args.offline_access || *needs_offline_access || settings.scopes.iter().any(|scope| scope == OFFLINE_ACCESS);
     let tokens = authorize(&provider, settings, args, is_offline).await?;
@@ -249,7 +249,12 @@ async fn logout(path: &Path) -> Result<String, LoginError> {
     cache.write(&cache_path)?;
     if let Some(token) = refresh_token {
         let settings = &cache.provider;
-        let revoked = async { settings.discover().await?.revoke(settings.client_id(), &token).await };
+        let revoked = async {
+            token_cache::discover(settings)
+                .await?
+                .revoke(settings.client_id(), &token)
+                .await
+        };
         if let Err(error) = revoked.await {
             client::warn(&[format!("the refresh token is deleted, but not revoked: {error}")]);
         }

@@ -12,7 +12,7 @@ use guideway_consensus::{LocalClientError, Loss, identity_summary};
 
 use super::exit::Failure;
 use super::output::{self, print};
-use super::{ConfigArg, DEFAULT_CONFIG, ServerArgs, access, load, with_owner_restored};
+use super::{ConfigArg, DEFAULT_CONFIG, ServerArgs, access, load, named_config, with_owner_restored};
 use crate::recover::{RecoverCommandError, Survivor};
 use crate::support_bundle::{self, SupportBundleArgs};
 use crate::{backup, recover};
@@ -148,7 +148,7 @@ async fn back_up(args: BackupArgs) -> Result<(), Failure> {
     // Required without a subcommand.
     let to = args.to.unwrap_or_default();
     let header = if args.stopped {
-        let config = load(args.server.config.as_deref().unwrap_or(Path::new(DEFAULT_CONFIG)))?;
+        let config = load(&named_config(args.server.config.as_deref()).unwrap_or(DEFAULT_CONFIG.into()))?;
         with_owner_restored(&config, backup::of_stopped(&config, &to).await)?
     } else {
         backup::of_running(access(&args.server)?, &to).await?

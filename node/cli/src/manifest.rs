@@ -1,5 +1,8 @@
 //! Builds manifests, and prints them as YAML.
 
+use std::sync::Arc;
+
+use guideway_resources::Object;
 use guideway_system::text::percent::encoded;
 use guideway_system::text::terminal;
 use guideway_wire::object_head::ObjectHead;
@@ -33,6 +36,15 @@ impl Serialize for Printable<'_> {
             other => other.serialize(serializer),
         }
     }
+}
+
+/// The manifest of an object of a stored kind.
+pub(super) fn of<T>(object: T) -> Value
+where
+    Arc<T>: Into<Object>,
+{
+    let object: Object = Arc::new(object).into();
+    object.encode(object.kind().info().version)
 }
 
 pub(super) fn object(api_version: &str, kind: &str, metadata: &Value, spec: &Value) -> Value {

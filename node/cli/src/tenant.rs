@@ -1,6 +1,6 @@
 //! `guideway tenant create`: a namespace, a role binding, a quota and an ExposurePolicy with safe values, as one change.
 
-mod stored;
+mod objects;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
@@ -8,9 +8,10 @@ use guideway_client::addresses::GROUP;
 use guideway_client::change_set::ChangeSet;
 use guideway_client::list::read_all;
 use guideway_client::{self as client, Client, RequestError};
+use guideway_resources::meta::ObjectMeta;
 use guideway_resources::resource::{AddressRange, AddressSharing, IpAddressPool};
 use guideway_wire::object_head::ObjectHead;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::expose::{Forwarding, dns_label};
 use super::manifest::{self, YamlError};
@@ -23,8 +24,6 @@ const LABEL: &str = "guideway.dev/tenant";
 
 /// Not the field manager of `guideway apply`, so that a second run keeps the fields that were added since.
 const MANAGER: &str = "guideway-tenant";
-
-const RBAC: &str = "rbac.authorization.k8s.io";
 
 /// `--endpoints any`: unicast addresses, without loopback and link-local ones. The policy itself excludes the addresses of nodes and pools.
 const ANY_ENDPOINT: [&str; 5] = [
@@ -134,22 +133,24 @@ pub(super) async fn execute(client: &Client, task: &Task) -> Result<String, Tena
     let Task::Create(args) = task;
     let pools = read_all(client, &format!("{GROUP}/ipaddresspools"), None).await?;
     let addresses = args.listener_addresses(pools)?;
-    let policy = stored::policy(client, args, args.policy(&addresses)).await?;
-    if policy["spec"]["endpointAddresses"] == json!([]) && args.endpoints.is_empty() {
+    let policy = objects::policy(client, args, addresses).await?;
+    if policy.spec.endpoint_addresses == Some(Vec::new()) && args.endpoints.is_empty() {
         return Err(TenantError::NoEndpoints);
     }
-    if policy["spec"]["addresses"] == json!([]) {
+    if policy.spec.addresses == Some(Vec::new()) {
         client::warn(&[
             "the tenant has no address to listen on; give an IPAddressPool spec.sharing: SameNamespace, and run this \
              command again with --pool"
                 .to_owned(),
         ]);
     }
-    let quota = stored::quota(client, args).await?;
-    let (binding, has_other_role) = stored::binding(client, args).await?;
-    let replaced =
-        has_other_role.then(|| manifest::reference(&format!("{RBAC}/v1"), "RoleBinding", &binding["metadata"]));
-    let objects = [args.namespace(), policy, quota, binding];
+    let quota = objects::quota(client, args).await?;
+    let (binding, has_other_role) = objects::binding(client, args).await?;
+    let binding = manifest::of(binding);
+    let replaced = has_other_role.then(|| binding.clone());
+    let metadata = json!({ "name": args.name, "labels": { LABEL: args.name } });
+    let namespace = json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": metadata });
+    let objects = [namespace, manifest::of(policy), manifest::of(quota), binding];
     if args.dry_run {
         return Ok(manifest::yaml(&objects)?);
     }
@@ -196,55 +197,12 @@ impl CreateArgs {
         format!("{}{}", guideway_oidc::TENANT_GROUP_PREFIX, self.name)
     }
 
-    fn metadata(&self) -> Value {
-        json!({ "name": NAME, "namespace": self.name, "labels": { LABEL: self.name } })
-    }
-
-    fn namespace(&self) -> Value {
-        let metadata = json!({ "name": self.name, "labels": { LABEL: self.name } });
-        json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": metadata })
-    }
-
-    fn policy(&self, addresses: &[AddressRange]) -> Value {
-        let endpoints = self.endpoints.concat();
-        let mut modes = vec![Forwarding::Proxy];
-        for mode in &self.forwarding {
-            if !modes.contains(mode) {
-                modes.push(*mode);
-            }
+    fn metadata(&self) -> ObjectMeta {
+        ObjectMeta {
+            name: NAME.to_owned(),
+            namespace: self.name.clone(),
+            labels: [(LABEL.to_owned(), self.name.clone())].into(),
+            ..ObjectMeta::default()
         }
-        let spec = json!({ "addresses": addresses, "endpointAddresses": endpoints, "forwardingModes": modes });
-        manifest::object("guideway.dev/v1alpha1", "ExposurePolicy", &self.metadata(), &spec)
-    }
-
-    /// The counts of Gateways, ListenerSets and Services bound the listeners, each of which gets at least one flow.
-    fn quota(&self) -> Value {
-        let hard = json!({
-            "guideway.dev/addresses": self.max_addresses.unwrap_or(2).to_string(),
-            "guideway.dev/flows": self.max_flows.unwrap_or(4096).to_string(),
-            "guideway.dev/objects": "1000",
-            "guideway.dev/bytes": "10Mi",
-            "guideway.dev/plan-size": "20000",
-            "guideway.dev/range-ports": "1000",
-            "count/gateways.gateway.networking.k8s.io": "10",
-            "count/listenersets.gateway.networking.k8s.io": "10",
-            "count/acmecertificates.guideway.dev": "100",
-            "services.loadbalancers": "10",
-        });
-        manifest::object("v1", "ResourceQuota", &self.metadata(), &json!({ "hard": hard }))
-    }
-
-    fn binding(&self) -> Value {
-        let subject = |kind: &str, name: &String| json!({ "apiGroup": RBAC, "kind": kind, "name": name });
-        let mut subjects = vec![subject("Group", &self.own_group())];
-        subjects.extend(self.groups.iter().map(|group| subject("Group", group)));
-        subjects.extend(self.users.iter().map(|user| subject("User", user)));
-        json!({
-            "apiVersion": format!("{RBAC}/v1"),
-            "kind": "RoleBinding",
-            "metadata": self.metadata(),
-            "roleRef": { "apiGroup": RBAC, "kind": "ClusterRole", "name": self.role.as_deref().unwrap_or("edit") },
-            "subjects": subjects,
-        })
     }
 }

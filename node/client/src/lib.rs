@@ -191,9 +191,14 @@ impl Client {
         Ok((serde_json::from_value::<Reviewed<S>>(response)?.status, warnings))
     }
 
-    /// The JSON at `path`, or `None` if the server responds with 404.
-    pub async fn find(&self, path: &str) -> Result<Option<Value>, RequestError> {
-        match self.get(path).await {
+    /// Whether the server has an object at `path`.
+    pub async fn has(&self, path: &str) -> Result<bool, RequestError> {
+        Ok(self.find::<Value>(path).await?.is_some())
+    }
+
+    /// The object at `path`, or `None` if the server responds with 404.
+    pub async fn find<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, RequestError> {
+        match self.read(path).await {
             Err(error) if error.has_status(StatusCode::NOT_FOUND) => Ok(None),
             found => found.map(Some),
         }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use guideway_oidc::{Claims, Provider, ProviderError, Tokens};
 use guideway_system::private_file::write_private_bytes;
+use guideway_wire::sign_in::ProviderSettings;
 use serde::{Deserialize, Serialize};
 
 use super::tokens::now;
@@ -33,23 +34,6 @@ pub struct TokenCache {
     pub needs_offline_access: bool,
 }
 
-/// An item of `GET /sign-in/oidc`.
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ProviderSettings {
-    pub name: String,
-    #[serde(rename = "issuerURL")]
-    pub(crate) issuer_url: String,
-    pub certificate_authority: Option<String>,
-    #[serde(rename = "cliClientID")]
-    pub client_id: Option<String>,
-    pub scopes: Vec<String>,
-    #[serde(default)]
-    cli_client_secret: Option<String>,
-    #[serde(default)]
-    pub authorization_parameters: std::collections::BTreeMap<String, String>,
-}
-
 /// Why the file yields no valid ID token.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenCacheError {
@@ -61,15 +45,10 @@ pub enum TokenCacheError {
     Refresh(ProviderError),
 }
 
-impl ProviderSettings {
-    pub async fn discover(&self) -> Result<Provider, ProviderError> {
-        let provider = Provider::discover(&self.issuer_url, self.certificate_authority.as_deref()).await?;
-        Ok(provider.with_public_secret(self.cli_client_secret.clone()))
-    }
-
-    pub fn client_id(&self) -> &str {
-        self.client_id.as_deref().unwrap_or_default()
-    }
+/// Reads the provider's endpoints and keys.
+pub async fn discover(settings: &ProviderSettings) -> Result<Provider, ProviderError> {
+    let provider = Provider::discover(&settings.issuer_url, settings.certificate_authority.as_deref()).await?;
+    Ok(provider.with_public_secret(settings.cli_client_secret.clone()))
 }
 
 impl TokenCache {
@@ -124,7 +103,7 @@ pub async fn id_token(path: &Path) -> Result<String, TokenCacheError> {
 
 async fn refresh(settings: &ProviderSettings, tokens: &Tokens) -> Result<Tokens, TokenCacheError> {
     let refresh_token = tokens.refresh_token.as_ref().ok_or(TokenCacheError::SignedOut)?;
-    let provider = settings.discover().await.map_err(TokenCacheError::Refresh)?;
+    let provider = discover(settings).await.map_err(TokenCacheError::Refresh)?;
     let refreshed = provider.refresh(settings.client_id(), refresh_token).await;
     refreshed.map_err(TokenCacheError::Refresh)
 }

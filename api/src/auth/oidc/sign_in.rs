@@ -16,9 +16,10 @@ use guideway_resources::object::FieldValidation;
 use guideway_resources::resource::OidcProvider;
 use guideway_resources::{Kind, Object, ObjectKey, sealing};
 use guideway_state::State;
+use guideway_wire::sign_in::{ProviderList, ProviderSettings};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{bearer, session};
 use crate::auth::authentication::origin::{self, Origin};
@@ -62,24 +63,24 @@ struct Transaction {
     request: Authorization,
 }
 
-/// Lists what the sign-in page and `guideway login` need to know. None of it is secret.
+/// Needs no credentials.
 pub(crate) async fn list(Shared(server): Shared<Arc<Server>>) -> Response<Body> {
     let state = server.cluster.watch().borrow().state.clone();
     let describe = |provider: &OidcProvider| {
         let (name, spec) = (&provider.metadata.name, &provider.spec);
-        json!({
-            "name": name,
-            "displayName": spec.display_name.as_ref().unwrap_or(name),
-            "issuerURL": spec.issuer_url,
-            "certificateAuthority": spec.certificate_authority,
-            "cliClientID": provider.cli_client_id(),
-            "scopes": provider.scopes(),
-            "cliClientSecret": spec.cli_client_secret,
-            "authorizationParameters": spec.authorization_parameters,
-        })
+        ProviderSettings {
+            name: name.clone(),
+            display_name: spec.display_name.as_ref().unwrap_or(name).clone(),
+            issuer_url: spec.issuer_url.clone(),
+            certificate_authority: spec.certificate_authority.clone(),
+            client_id: provider.cli_client_id().map(str::to_owned),
+            scopes: provider.scopes(),
+            cli_client_secret: spec.cli_client_secret.clone(),
+            authorization_parameters: spec.authorization_parameters.clone(),
+        }
     };
-    let providers: Vec<Value> = oidc::providers(&state).map(describe).collect();
-    login::no_store(response::json(StatusCode::OK, &json!({ "providers": providers })))
+    let providers = oidc::providers(&state).map(describe).collect();
+    login::no_store(response::json(StatusCode::OK, &json!(ProviderList { providers })))
 }
 
 /// Starts a sign-in.

@@ -97,6 +97,29 @@ pub enum RoleKind {
     ClusterRole,
 }
 
+impl Subject {
+    /// A user or a group.
+    pub fn new(kind: SubjectKind, name: &str) -> Subject {
+        Subject {
+            kind,
+            api_group: RBAC_GROUP.to_owned(),
+            name: name.to_owned(),
+            namespace: String::new(),
+        }
+    }
+}
+
+impl RoleRef {
+    /// The role of this kind and name.
+    pub fn new(kind: RoleKind, name: &str) -> RoleRef {
+        RoleRef {
+            api_group: RBAC_GROUP.to_owned(),
+            kind,
+            name: name.to_owned(),
+        }
+    }
+}
+
 impl Rules for RoleBinding {
     const NAMES: NameRule = NameRule::PathSegment;
 

@@ -35,7 +35,7 @@ pub(super) async fn drain(client: &Client, node: &str, args: &DrainArgs) -> Resu
         return Ok(client.put_warned(&path, &drain).await?.1);
     }
     // With --force the API would store a Drain of an unknown node. Here that is a typing error.
-    if client.find(&format!("{NODES}/{}", encoded(node))).await?.is_none() {
+    if !client.has(&format!("{NODES}/{}", encoded(node))).await? {
         return Err(Target::Node(node.to_owned()).missing());
     }
     let name = format!("node-{node}")
@@ -70,10 +70,9 @@ pub(super) fn awaited(drain: &Drain) -> Option<String> {
 }
 
 pub(super) async fn poll_service(client: &Client, name: &str) -> Result<Progress<&'static str>, RequestError> {
-    let Some(node) = client.find(&format!("{NODES}/{}", encoded(name))).await? else {
+    let Some(NodeBody { status }) = client.find(&format!("{NODES}/{}", encoded(name))).await? else {
         return Ok(Progress::Done("is no longer drained, and is not a member"));
     };
-    let NodeBody { status } = serde_json::from_value(node)?;
     Ok(
         match status.conditions.iter().find(|condition| condition.status != "True") {
             Some(condition) => Progress::Pending(format!("node {name} is not ready: {}", condition.message)),

@@ -65,9 +65,8 @@ async fn poll(
     let kind = written.route_kind();
     // The remaining first health checks and the forwarding mode are optional, so they get only half of the timeout.
     let is_early = began.elapsed() < args.timeout / 2;
-    let gateway = client.get(&path("Gateway")).await?;
+    let gateway: Gateway = serde_json::from_value(client.get(&path("Gateway")).await?)?;
     let addresses = guideway_expose::addresses(&gateway);
-    let gateway: Gateway = serde_json::from_value(gateway)?;
     let (programmed, message) = condition(&gateway.status.conditions, "Programmed");
     if programmed != ConditionStatus::True {
         return Ok(Progress::Pending(format!("gateway/{}: {message}", args.name)));
@@ -166,7 +165,7 @@ async fn probes(client: &Client, args: &ExposeArgs, kind: &str) -> Result<Probes
             "{GROUP}/namespaces/{}/endpointhealths/{}",
             args.namespace, health.metadata.name
         );
-        let detail: Option<HealthBody> = client.find(&path).await?.map(serde_json::from_value).transpose()?;
+        let detail: Option<HealthBody> = client.find(&path).await?;
         let nodes = detail.iter().flat_map(|detail| &detail.status.nodes);
         let last = Vec::from_iter(nodes.filter_map(|node| node.last_probe.as_ref()));
         match last.first() {

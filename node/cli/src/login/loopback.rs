@@ -35,7 +35,7 @@ struct Redirect {
 /// Sends the user's browser to the provider, and redeems the code that comes back.
 pub(super) async fn sign_in(
     provider: &Provider,
-    settings: &guideway_client::token_cache::ProviderSettings,
+    settings: &guideway_wire::sign_in::ProviderSettings,
     scopes: &[String],
     args: &LoginArgs,
 ) -> Result<Tokens, LoginError> {

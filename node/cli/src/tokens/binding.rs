@@ -6,13 +6,17 @@
 use guideway_client::list::{DEFAULT_LIMIT, Selectors, list};
 use guideway_client::tokens::TokenRecord;
 use guideway_client::{Client, RequestError};
+use guideway_resources::Object;
+use guideway_resources::meta::ObjectMeta;
+use guideway_resources::resource::{
+    ClusterRoleBinding, RBAC_GROUP, RoleBinding, RoleKind, RoleRef, Subject, SubjectKind,
+};
 use guideway_system::text::percent::encoded;
 use hyper::StatusCode;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::manifest;
 
-const GROUP: &str = "rbac.authorization.k8s.io";
 const ROOT: &str = "/apis/rbac.authorization.k8s.io/v1";
 
 /// The label of a binding that holds the ID of its token.
@@ -23,45 +27,63 @@ pub(super) async fn role_kind(
     client: &Client,
     role: &str,
     namespace: Option<&str>,
-) -> Result<Option<&'static str>, RequestError> {
+) -> Result<Option<RoleKind>, RequestError> {
     let role = encoded(role);
-    match client.find(&format!("{ROOT}/clusterroles/{role}")).await {
-        Ok(None) => {}
+    match client.has(&format!("{ROOT}/clusterroles/{role}")).await {
+        Ok(false) => {}
         // For a user who may not read roles, the server checks the role when it is bound.
         Err(error) if !error.has_status(StatusCode::FORBIDDEN) => return Err(error),
-        Ok(Some(_)) | Err(_) => return Ok(Some("ClusterRole")),
+        Ok(true) | Err(_) => return Ok(Some(RoleKind::ClusterRole)),
     }
     let Some(namespace) = namespace else { return Ok(None) };
     let path = format!("{ROOT}/namespaces/{}/roles/{role}", encoded(namespace));
-    Ok(client.find(&path).await?.map(|_| "Role"))
+    Ok(client.has(&path).await?.then_some(RoleKind::Role))
 }
 
 /// The ApiToken with its own group added, and the binding of that group to the role.
-pub(super) fn with_role(mut token: TokenRecord, role_kind: &str, role: &str, namespace: Option<&str>) -> [Value; 2] {
+pub(super) fn with_role(
+    mut token: TokenRecord,
+    role_kind: RoleKind,
+    role: &str,
+    namespace: Option<&str>,
+) -> [Value; 2] {
     let id = token.id.clone();
     let group = format!("token:{id}");
     token.spec.groups.push(group.clone());
-    let mut binding = json!({
-        "apiVersion": format!("{GROUP}/v1"),
-        "kind": "ClusterRoleBinding",
-        "metadata": { "name": format!("token-{id}"), "labels": { LABEL: id } },
-        "roleRef": { "apiGroup": GROUP, "kind": role_kind, "name": role },
-        "subjects": [{ "apiGroup": GROUP, "kind": "Group", "name": group }],
-    });
-    if let Some(namespace) = namespace {
-        binding["kind"] = Value::from("RoleBinding");
-        binding["metadata"]["namespace"] = Value::from(namespace);
-    }
+    let metadata = ObjectMeta {
+        name: format!("token-{id}"),
+        namespace: namespace.unwrap_or_default().to_owned(),
+        labels: [(LABEL.to_owned(), id)].into(),
+        ..ObjectMeta::default()
+    };
+    let (subjects, role_ref) = (
+        vec![Subject::new(SubjectKind::Group, &group)],
+        RoleRef::new(role_kind, role),
+    );
+    let binding = match namespace {
+        Some(_) => manifest::of(RoleBinding {
+            metadata,
+            subjects,
+            role_ref,
+        }),
+        None => manifest::of(ClusterRoleBinding {
+            metadata,
+            subjects,
+            role_ref,
+        }),
+    };
     [token.manifest(), binding]
 }
 
 /// Whether an object is a binding as [`with_role`] makes it. The label is no evidence, because any writer can set it.
-pub(crate) fn binds_only_its_token(object: &Value) -> bool {
-    let id = object["metadata"]["name"]
-        .as_str()
-        .and_then(|name| name.strip_prefix("token-"));
-    match (id, object["subjects"].as_array().map(Vec::as_slice)) {
-        (Some(id), Some([subject])) => subject["kind"] == "Group" && subject["name"] == format!("token:{id}"),
+pub(crate) fn binds_only_its_token(object: &Object) -> bool {
+    let subjects = match object {
+        Object::RoleBinding(binding) => &binding.subjects,
+        Object::ClusterRoleBinding(binding) => &binding.subjects,
+        _ => return false,
+    };
+    match (object.meta().name.strip_prefix("token-"), subjects.as_slice()) {
+        (Some(id), [subject]) => subject.kind == SubjectKind::Group && subject.name == format!("token:{id}"),
         _ => false,
     }
 }
@@ -73,7 +95,7 @@ pub(super) async fn of_token(client: &Client, id: &str) -> Result<Vec<Value>, Re
         labels: Some(&labels),
         fields: None,
     };
-    let (version, mut references) = (format!("{GROUP}/v1"), Vec::new());
+    let (version, mut references) = (format!("{RBAC_GROUP}/v1"), Vec::new());
     for (kind, plural) in [
         ("ClusterRoleBinding", "clusterrolebindings"),
         ("RoleBinding", "rolebindings"),

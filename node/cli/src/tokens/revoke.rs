@@ -26,7 +26,7 @@ pub(super) async fn revoke(client: &Client, mut ids: Vec<String>) -> Result<Revo
 async fn together(client: &Client, ids: &[String]) -> Result<Revoked, RequestError> {
     let (mut revoked, mut missing, mut references) = (Vec::new(), Vec::new(), Vec::new());
     for id in ids {
-        if client.find(&manifest::path(&token(id))).await?.is_none() {
+        if !client.has(&manifest::path(&token(id))).await? {
             missing.push(id.clone());
             continue;
         }
