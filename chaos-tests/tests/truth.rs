@@ -273,10 +273,9 @@ pub(crate) fn node_drain_warns_only_of_proxied_connections(site: &mut Site) {
     let warnings = |node| {
         let mut drain = manifest::node_drain(&lab::name(node));
         (drain["spec"]["deadline"], drain["spec"]["atDeadline"]) = (json!("1m"), json!("Close"));
-        let printed = site.lab.try_run(
-            1,
-            &format!("echo '{drain}' | guideway apply --dry-run -f - --config $GUIDEWAY_CONFIG 2>&1"),
-        );
+        let printed = site
+            .lab
+            .try_run(1, &format!("echo '{drain}' | guideway apply --dry-run -f - 2>&1"));
         printed.expect("a dry run")
     };
     let [of_owner, of_other] = [2, 3].map(warnings);

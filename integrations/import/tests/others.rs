@@ -10,7 +10,8 @@ const NGINX: &str = include_str!("../../../chaos-tests/fuzz/corpus/nginx_config/
 const METALLB: &str = include_str!("../../../chaos-tests/fuzz/corpus/metallb_config/pools");
 
 fn import(format: Format, bytes: &[u8]) -> Import {
-    let acl = (format == Format::Keepalived).then(|| json!({"defaultAction": "Allow", "rules": [{"action": "Deny", "principal": {"clientCIDRs": ["192.0.2.0/24"]}}]}));
+    let rule = json!({"action": "Deny", "principal": {"clientCIDRs": ["192.0.2.0/24"]}});
+    let acl = (format == Format::Keepalived).then(|| json!({"defaultAction": "Allow", "rules": [rule]}));
     import_with(format, bytes, acl)
 }
 
@@ -110,6 +111,25 @@ fn pools_follow_their_advertisements() {
         found,
         json!({"addresses": ["192.0.2.1-192.0.2.254"], "announce": "Layer2", "purpose": "Listener", "autoAssign": true, "interface": "eth1"})
     );
+}
+
+#[test]
+fn a_pool_whose_selector_would_match_more_namespaces_is_left_out() {
+    for (selector, expected) in [
+        ("{matchLabels: {team: a}}", Some(json!({"matchLabels": {"team": "a"}}))),
+        ("{matchLabel: {team: a}}", None),
+        ("{matchExpressions: [{key: team, operator: NotIn, value: [a]}]}", None),
+        ("{matchLabels: [team]}", None),
+    ] {
+        let text = format!(
+            "apiVersion: metallb.io/v1beta1\nkind: IPAddressPool\nmetadata: {{name: lan}}\n\
+             spec: {{addresses: [192.0.2.0/28], serviceAllocation: {{namespaceSelectors: [{selector}]}}}}\n"
+        );
+        let import = import(Format::Metallb, text.as_bytes());
+        let found = (import.objects.first()).map(|pool| pool["spec"]["namespaceSelector"].clone());
+        assert_eq!(import.left_out.is_empty(), expected.is_some(), "{selector}");
+        assert_eq!(found, expected, "{selector}");
+    }
 }
 
 #[test]
