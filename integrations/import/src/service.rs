@@ -158,6 +158,14 @@ impl Pool {
     }
 }
 
+impl Listener {
+    /// Gives it a port range if it has more than one port.
+    pub(crate) fn set_ports(&mut self, ports: &RangeInclusive<u16>) {
+        let (start, end) = (*ports.start(), *ports.end());
+        self.policy.port_range = (start < end).then_some(PortRange { start, end });
+    }
+}
+
 impl Endpoint {
     pub(crate) fn new(line: usize, host: &str, port: Port) -> Result<Endpoint, Problem> {
         // Digits and dots alone are a mistyped IPv4 address.

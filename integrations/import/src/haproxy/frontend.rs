@@ -3,7 +3,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-use guideway_resources::resource::{ClientProxyProtocol, ClientTrafficPolicySpec, PortRange, RefusalAction};
+use guideway_resources::resource::{ClientProxyProtocol, ClientTrafficPolicySpec, RefusalAction};
 
 use crate::Format;
 use crate::acl::Acl;
@@ -59,12 +59,7 @@ pub(crate) fn translate<'a>(
                 policy: policy(context, proxy, &router, bind, port)?,
                 ..Listener::default()
             };
-            if ports.len() > 1 {
-                template.policy.port_range = Some(PortRange {
-                    start: port,
-                    end: *ports.end(),
-                });
-            }
+            template.set_ports(&ports);
             if let Some(tls) = &bind.tls {
                 template.protocol = Protocol::Terminate(tls.secrets.clone());
                 template.objects.clone_from(&tls.objects);

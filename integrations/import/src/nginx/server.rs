@@ -5,7 +5,7 @@ use std::collections::btree_map::Entry;
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::RangeInclusive;
 
-use guideway_resources::resource::{ClientTrafficPolicySpec, PortRange, TcpKeepalive};
+use guideway_resources::resource::{ClientTrafficPolicySpec, TcpKeepalive};
 
 use super::{Scope, access, is_parameter, map, syntax, tls, upstream};
 use crate::Format;
@@ -37,12 +37,7 @@ pub(super) fn translate(scope: &Scope<'_>, title: &str) -> Result<Service, Probl
             && !listen.flags.contains(&"ssl");
         for ports in service::port_ranges(listen.line, listen.ports.clone(), is_uniform)? {
             let mut listener = listener(scope, &listen, pass, *ports.start(), &mut backends)?;
-            if ports.len() > 1 {
-                listener.policy.port_range = Some(PortRange {
-                    start: *ports.start(),
-                    end: *ports.end(),
-                });
-            }
+            listener.set_ports(&ports);
             listeners.push(listener);
         }
     }
