@@ -135,7 +135,10 @@ impl FlowTable {
         // An endpoint that resets the answer to a probe has closed last, even if this node has seen only its FIN.
         let reason = self.orphans.close_reason(slot, flow, reason);
         let reason = program.close_reason(slot, flow, reason);
-        let duration = self.orphans.duration(slot, flow).or(lifetime::duration(flow, reason));
+        let duration = self
+            .orphans
+            .duration(slot, flow, reason)
+            .or(lifetime::duration(flow, reason));
         let fin_bytes = self.orphans.fin_bytes(slot, flow, reason);
         let missed_reply_bytes = self.orphans.missed_reply_bytes(slot, flow, reason);
         let end = self.orphans.last_event(slot, flow, reason, is_silent_takeover);

@@ -82,7 +82,9 @@ impl Orphan {
             due: now + INTERVAL,
             is_carrier_alive,
             repeats: 0,
-            is_unreported: flow.has(flag::HALF_OPEN) || lacks_replies(flow) || flow.bytes == [0; 2],
+            is_unreported: flow.has(flag::HALF_OPEN)
+                || lacks_replies(flow)
+                || (flow.mapping.mode == mode::NAT && flow.bytes == [0; 2]),
         }
     }
 
@@ -142,6 +144,12 @@ fn awaits_endpoint_fin(flow: &Flow) -> bool {
 /// Whether all of the endpoint's segments have passed a peer whose reports are missing.
 fn lacks_replies(flow: &Flow) -> bool {
     flow.is_tcp() && flow.mapping.mode == mode::NAT && !flow.has(flag::KNOWN[FROM_ENDPOINT])
+}
+
+/// Whether the reason is something that the client or the endpoint did, and not a decision of this node.
+fn has_ended_itself(reason: Reason) -> bool {
+    use Reason::{BackendFin, BackendRst, ClientFin, ClientRst, ConnectFailed};
+    matches!(reason, ClientFin | BackendFin | ClientRst | BackendRst | ConnectFailed)
 }
 
 fn probes(flow: &Flow) -> u8 {
@@ -271,6 +279,8 @@ impl Orphans {
     pub(super) fn last_event(&self, slot: u32, flow: &Flow, reason: Reason, is_silent_takeover: bool) -> Event {
         let is_reset = matches!(reason, Reason::ClientRst | Reason::BackendRst);
         let is_released = match self.probed_and_silent(slot, flow) {
+            // This node has ended a connection that was alive, as for a drain or a Rebalance.
+            Some(_) if !has_ended_itself(reason) => false,
             Some(orphan) => orphan.is_carrier_alive || orphan.is_unreported,
             None if !is_reset || flow.has(flag::HALF_OPEN) => false,
             // A peer has taken the flow over too, and the reset answers its probe.
@@ -311,7 +321,10 @@ impl Orphans {
     }
 
     /// The duration of a flow that only a probe has ended.
-    pub(super) fn duration(&self, slot: u32, flow: &Flow) -> Option<Duration> {
+    pub(super) fn duration(&self, slot: u32, flow: &Flow, reason: Reason) -> Option<Duration> {
+        if !has_ended_itself(reason) {
+            return None;
+        }
         let nanoseconds = self.probed_and_silent(slot, flow)?.seen - flow.created;
         Some(Duration::from_nanos(nanoseconds.try_into().unwrap_or(0)))
     }
@@ -373,6 +386,19 @@ mod tests {
             let event = orphans.last_event(0, &flow, Reason::ClientRst, is_silent);
             assert_eq!(event != Event::Released, is_logged, "{flags:x} {bytes} {is_silent}");
         }
+    }
+
+    #[test]
+    fn session_that_this_node_closes_during_its_probes_is_logged() {
+        let mut flow = Flow::default();
+        (flow.mapping.mode, flow.mapping.client.protocol) = (mode::NAT, crate::abi::TCP);
+        let mut orphans = Orphans::default();
+        orphans.add(0, &flow, now(), true);
+        orphans.by_slot.get_mut(&0).expect("added").probes = 1;
+        let event = |reason| orphans.last_event(0, &flow, reason, true);
+        assert_eq!(event(Reason::Rebalanced), Event::Closed(Reason::Rebalanced));
+        assert_eq!(event(Reason::BackendFin), Event::Released);
+        assert_eq!(orphans.duration(0, &flow, Reason::Rebalanced), None);
     }
 
     #[test]
