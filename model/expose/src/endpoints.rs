@@ -36,6 +36,10 @@ fn unnamed_endpoint(text: &str) -> Result<BackendEndpoint, String> {
     if text.parse::<IpAddr>().is_ok() || is_hostname(text) {
         return Ok(BackendEndpoint::new(text, 0));
     }
+    // An IPv6 address in brackets, without a port.
+    if let Ok(address) = format!("{text}:0").parse::<SocketAddr>() {
+        return Ok(BackendEndpoint::new(&address.ip().to_string(), 0));
+    }
     let endpoint = match (text.parse::<SocketAddr>(), text.split_once(':')) {
         (Ok(address), _) => Some(BackendEndpoint::new(&address.ip().to_string(), address.port())),
         (_, Some((host, port))) if is_hostname(host) => port.parse().ok().map(|port| BackendEndpoint::new(host, port)),
@@ -288,6 +292,7 @@ mod tests {
         for text in ["10.0.0.1:80", "[::1]:80", "db.lan:80", "db", "10.0.0.1", "fe::1:80"] {
             assert_eq!(endpoint(text).as_ref().map(shown).as_deref(), Ok(text));
         }
+        assert_eq!(endpoint("[fe::1]"), endpoint("fe::1"));
         for wrong in [
             "",
             ":80",
