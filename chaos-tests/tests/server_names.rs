@@ -108,8 +108,15 @@ fn undrain_waits_for_a_server_that_is_still_starting() {
         other.address()
     ));
     assert!(cli.must("get servers").out.contains("web-1"));
+    let undrain = |server: &str| {
+        let drain = format!("{GROUP}/namespaces/default/servers/{server}/drain?wait=1s");
+        cluster.api(0).send("DELETE", &drain, &json!({})).expect("a response")
+    };
     for name in cli.names("endpointhealths") {
         wait::until("every node has probed the servers once", || {
+            // The first probes are spread over the interval, and these requests bring them forward.
+            undrain("web-1");
+            undrain("web-2");
             let health = cli.exits(0, &format!("get {name} -o json"))?.out;
             (health.matches("\"lastProbe\"").count() == 3)
                 .then_some(())
@@ -118,14 +125,13 @@ fn undrain_waits_for_a_server_that_is_still_starting() {
     }
     cli.must("drain web-1 -n default");
     drop(restarted);
-    let drain = format!("{GROUP}/namespaces/default/servers/web-1/drain?wait=1s");
-    let response = cluster.api(0).send("DELETE", &drain, &json!({})).expect("a response");
+    let response = undrain("web-1");
     assert_eq!(response.status, 202, "{}", response.text());
     assert_eq!(cli.names("drains"), [""; 0]);
 
     let _restarted = Endpoint::start_at("web", address);
     wait::until("the server is back", || {
-        let response = cluster.api(0).send("DELETE", &drain, &json!({})).expect("a response");
+        let response = undrain("web-1");
         (response.status == 200).then_some(()).ok_or_else(|| response.text())
     });
 }
