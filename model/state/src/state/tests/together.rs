@@ -139,14 +139,21 @@ proptest! {
             .map(|command| single.apply(Proposal { time, command: command.clone() }))
             .collect();
         let refused = outcomes.iter().position(|outcome| matches!(outcome, Outcome::Refused(_)));
+        // A batch may move a setting between policies, so their conflicts are judged after its last command.
+        let is_conflict = refused.is_some_and(|place| matches!(
+            &outcomes[place],
+            Outcome::Refused(Refusal::Invalid { key, .. })
+                if matches!(key.kind, Kind::ClientTrafficPolicy | Kind::BackendTrafficPolicy)
+        ));
         let before = state.clone();
         match (state.apply(Proposal { time, command: Command::Together(commands) }), refused) {
+            (Outcome::Together(done), Some(_)) if is_conflict => prop_assert_eq!(done.len(), outcomes.len()),
             (Outcome::Together(done), None) => {
                 prop_assert_eq!(done.len(), outcomes.len());
                 prop_assert_eq!(uncounted(&state), uncounted(&single));
             }
             (Outcome::Refused(Refusal::Together { place, .. }), Some(refused)) => {
-                prop_assert_eq!(place, refused);
+                prop_assert!(is_conflict || place == refused, "{place} is not {refused}");
                 prop_assert_eq!(state.objects(), before.objects());
                 prop_assert_eq!(state.revision(), before.revision());
             }
