@@ -7,6 +7,9 @@ mkdir -p "$target"
 # aws-lc then seeds its generator from the kernel. Collecting CPU jitter takes 80 ms in each of the thousands of processes that tests start.
 export AWS_LC_SYS_NO_JITTER_ENTROPY=1
 
+# Property tests try the same cases in every run. Set another seed to try others.
+export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}
+
 # Many tests wait for a socket or a timer, and leave their core to others.
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((4 * $(nproc)))}
 
