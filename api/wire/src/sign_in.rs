@@ -26,7 +26,7 @@ pub struct ProviderList {
     pub providers: Vec<ProviderSettings>,
 }
 
-/// What the sign-in page and `guideway login` need to know of an OIDCProvider. None of it is secret.
+/// The public settings of an OIDCProvider, for the sign-in page and `guideway login`.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ProviderSettings {

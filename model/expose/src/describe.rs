@@ -102,7 +102,7 @@ pub fn rejection(objects: &[Object]) -> Option<String> {
     })
 }
 
-/// Those of a listener come first, because their messages are more specific than its Gateway's.
+/// All status conditions of an object. A Gateway's listeners come first, because their messages are more specific.
 fn conditions(object: &Object) -> Vec<&Condition> {
     if let Some(route) = object.as_route() {
         return route
