@@ -258,3 +258,21 @@ async fn no_request_makes_an_open_relay() {
         assert_eq!(code == 422, response["message"].to_string().contains("open relay"));
     }
 }
+
+#[tokio::test]
+async fn an_update_leaves_the_ports_to_srv_records() {
+    let server = Server::start().await;
+    let client = Client::new(server.address);
+    let spec = json!({"ports": [5432], "endpoints": ["10.0.0.1"]});
+    patch(&client, "db", spec).await.expect(201);
+    let (backend, srv) = (
+        format!("{GROUP}/backends/db"),
+        json!({"spec": {"endpoints": [{"srv": {"name": "_pg._tcp.db.lan"}}]}}),
+    );
+    client.patch("merge", &backend, &srv).await.expect(200);
+
+    patch(&client, "db", json!({"idleTimeout": "5m"})).await.expect(200);
+    let endpoints = client.get(&backend).await.expect(200)["spec"]["endpoints"].take();
+    assert_eq!(endpoints[0]["srv"]["name"], "_pg._tcp.db.lan");
+    assert_eq!(endpoints[0]["port"], Value::Null);
+}

@@ -63,6 +63,11 @@ pub(crate) fn standby(text: &str) -> Result<BackendEndpoint, String> {
     Ok(endpoint)
 }
 
+/// SRV records name their own ports.
+fn has_listener_ports(endpoint: &BackendEndpoint) -> bool {
+    endpoint.port == 0 && endpoint.srv.is_none()
+}
+
 fn share_port(one: &BackendEndpoint, other: &BackendEndpoint) -> bool {
     one.port == 0 || other.port == 0 || one.port == other.port
 }
@@ -205,7 +210,7 @@ impl Service {
 
     /// The first field that contradicts the others, and its rule.
     fn problem(&self) -> Option<(&'static str, String)> {
-        let has_ports = BTreeSet::from_iter(self.endpoints.iter().chain(&self.standbys).map(|one| one.port > 0));
+        let has_ports = BTreeSet::from_iter(self.endpoints.iter().chain(&self.standbys).map(has_listener_ports));
         let (is_tls, is_udp) = (self.protocol() == Protocol::Tls, self.is_udp());
         let has_no_probe = is_udp || matches!(self.check, Some(Check::Off | Check::Passive));
         let [hostnames, acme, certificate, allow, check, single_writer] =
@@ -262,14 +267,14 @@ impl Service {
     }
 
     pub(crate) fn has_route_per_port(&self) -> bool {
-        self.ports.len() > 1 && self.endpoints.iter().any(|endpoint| endpoint.port == 0)
+        self.ports.len() > 1 && self.endpoints.iter().any(has_listener_ports)
     }
 
     /// `spec.endpoints` of the Backend.
     pub(crate) fn backend_endpoints(&self) -> Vec<BackendEndpoint> {
         let mut endpoints = Vec::new();
         for endpoint in self.endpoints.iter().chain(&self.standbys) {
-            let ports = if endpoint.port == 0 {
+            let ports = if has_listener_ports(endpoint) {
                 &self.ports[..]
             } else {
                 &[endpoint.port]
