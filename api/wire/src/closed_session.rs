@@ -74,7 +74,7 @@ pub struct ClosedStatus {
     pub connect_errno: Option<u16>,
     /// Bytes received from the client.
     pub bytes_from_client: u64,
-    /// Bytes received from the endpoint; absent if replies bypass the node.
+    /// Bytes received from the endpoint; absent if replies bypass the node, or only a lost node has counted them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes_from_endpoint: Option<u64>,
     /// Time from the accept to the end.

@@ -111,6 +111,9 @@ INLINE int verify_handshake(const struct scratch *s, struct flow *f, u32 slot)
 	}
 	if (flags & (SEEN << FROM_ENDPOINT | UNVERIFIED_ACK))
 		return 0;
+	/* The endpoint's bytes count from here, should the node that saw the SYN-ACK never report it. */
+	if (!f->sequence[FROM_ENDPOINT])
+		f->sequence[FROM_ENDPOINT] = s->packet.ack;
 	note_change(f, slot, UNVERIFIED_ACK);
 	/* The client's next connection may come sooner than that report. */
 	if (flags & STICKY && c->flags & SHARES_SOURCES)
@@ -258,7 +261,9 @@ GLOBAL int track_endpoint(u32 slot)
 	if (!(flags & KNOWN << FROM_ENDPOINT) || !is_near(end, f->sequence[FROM_ENDPOINT])) {
 		if ((flags & (SEEN << FROM_ENDPOINT | HALF_OPEN)) == SEEN << FROM_ENDPOINT)
 			return 0;
-		f->sequence[FROM_ENDPOINT] = p->sequence;
+		/* See `verify_handshake`. */
+		if (!f->sequence[FROM_ENDPOINT] || p->sequence - f->sequence[FROM_ENDPOINT] >= SEQUENCE_WINDOW)
+			f->sequence[FROM_ENDPOINT] = p->sequence;
 		set_flags(f, KNOWN << FROM_ENDPOINT);
 	}
 	if (flags & GAP)

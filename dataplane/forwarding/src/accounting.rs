@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use guideway_accounting::{Accounting, CloseReason, ConnectFailure, ExternalEvent, ExternalSession, Tracer};
-use guideway_plan::resource::ForwardingMode;
 use guideway_plan::trace::{Step, TraceEvent};
 
 use crate::session::{Event, Failure, Observer, Reason, Report};
@@ -82,7 +81,7 @@ fn session(report: &Report) -> ExternalSession {
 
 fn event(report: &Report) -> Option<ExternalEvent> {
     let row = &report.row;
-    let replies = |bytes: u64| (row.forwarding() == ForwardingMode::Nat).then_some(bytes);
+    let replies = |bytes: u64| report.counts_replies.then_some(bytes);
     Some(match report.event {
         Event::Opened => ExternalEvent::Opened,
         Event::Connected(took) => ExternalEvent::Connected { took: took? },

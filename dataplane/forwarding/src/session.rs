@@ -66,6 +66,8 @@ pub struct Report {
     pub labels: Option<Arc<SessionLabels>>,
     /// The event.
     pub event: Event,
+    /// Whether the row's count of the endpoint's bytes is known. It is not with DirectReturn, or if a lost node has taken it along.
+    pub counts_replies: bool,
     /// With `Transferred`, the samples since the last such event.
     pub measurements: Vec<Measurement>,
     /// With `Closed`, the session's figures.

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use aya::maps::MapData;
 use aya::programs::{SchedClassifier, loaded_programs};
 use guideway_forwarding::{
-    Cluster, Config, Event, FloatingAddress, Forwarder, Member, Observer, PinMove, Report, TestRun,
+    Cluster, Config, Event, FloatingAddress, Forwarder, Member, Observer, PinMove, Reason, Report, TestRun,
 };
 use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
 use guideway_netns::Namespace;
@@ -184,15 +184,23 @@ pub(crate) fn exchange([first, second]: &[Node; 2]) {
     second.pull_from(first);
 }
 
-/// Keeps the first events, and the changes to pins.
+/// The reason of a close, and the bytes from the client and from the endpoint.
+type Close = (Reason, u64, Option<u64>);
+
+/// Keeps the first events, the changes to pins, and the last close.
 #[derive(Default)]
-struct Events(Mutex<Vec<Event>>, Mutex<Vec<PinMove>>);
+struct Events(Mutex<Vec<Event>>, Mutex<Vec<PinMove>>, Mutex<Option<Close>>);
 
 impl Observer for Events {
     fn report(&self, reports: &[Report]) {
         let mut events = self.0.lock().expect("no panic");
         let room = 10_000_usize.saturating_sub(events.len());
         events.extend(reports.iter().take(room).map(|report| report.event));
+        for report in reports {
+            if let (Event::Closed(reason), [sent, replied]) = (report.event, report.row.bytes) {
+                *self.2.lock().expect("no panic") = Some((reason, sent, report.counts_replies.then_some(replied)));
+            }
+        }
     }
 
     fn move_pins(&self, moves: &[PinMove]) {
@@ -302,6 +310,10 @@ impl Node {
 
     pub(crate) fn events(&self) -> Vec<Event> {
         self.events.0.lock().expect("no panic").clone()
+    }
+
+    pub(crate) fn last_close(&self) -> Option<Close> {
+        *self.events.2.lock().expect("no panic")
     }
 
     pub(crate) fn pin_moves(&self) -> Vec<PinMove> {

@@ -5,6 +5,7 @@
 mod admission;
 mod bans;
 mod bed;
+mod byte_counts;
 mod cluster_limits;
 mod cookie_replay;
 mod cookies;

@@ -5544,7 +5544,7 @@ export interface components {
                 bytesFromClient?: number;
                 /**
                  * Format: int64
-                 * @description Bytes received from the endpoint; absent if replies bypass the node.
+                 * @description Bytes received from the endpoint; absent if replies bypass the node, or only a lost node has counted them.
                  */
                 bytesFromEndpoint?: number;
                 /**

@@ -72,7 +72,7 @@ pub struct ClosedRecord {
     pub sni: Option<Arc<str>>,
     /// Bytes from the client.
     pub bytes_from_client: u64,
-    /// Bytes from the endpoint; `None` if replies bypass the node.
+    /// Bytes from the endpoint; `None` if replies bypass the node, or only a lost node has counted them.
     pub bytes_from_endpoint: Option<u64>,
     /// The session's duration.
     pub duration: Duration,

@@ -158,6 +158,7 @@ impl Running {
             pool: service.pool.as_ref().map(Arc::clone),
             labels: None,
             event: Event::Refused(reason),
+            counts_replies: false,
             measurements: Vec::new(),
             performance: Default::default(),
         });

@@ -1,6 +1,7 @@
 //! The user-space side of the flow table: what this node knows of each flow, reports about it and replicates.
 
 mod close;
+mod ending;
 mod handover;
 mod idle_close;
 mod import;

@@ -28,6 +28,9 @@ const CURRENT: i64 = 6 * SECOND / 10;
 /// The time that a restarted peer needs to get its flows back, and to probe their clients.
 const RECOVERY: i64 = 5 * SECOND;
 
+/// A peer that takes flows over during an interruption of the streams has sent its last probes after this time.
+const PROBING: i64 = 120 * SECOND;
+
 /// Consecutive responses that report new records, of which none has arrived, after which that is a problem.
 const LOST_BATCHES: u32 = 5;
 
@@ -43,6 +46,8 @@ pub(super) struct Peer {
     restarted: Option<i64>,
     /// When its stream last resumed after a pause that its log may not have bridged.
     resumed: Option<i64>,
+    /// When its stream last resumed after any pause, or began anew.
+    interrupted: Option<i64>,
     clock: PeerClock,
     /// When its last probe arrived, by any path.
     probed: Option<i64>,
@@ -78,6 +83,19 @@ impl Peer {
         } else {
             self.lost_batches.saturating_add(1)
         };
+    }
+
+    /// Notes the pause before a response.
+    fn note_pause(&mut self, is_new_session: bool, now: i64) {
+        let Some(answered) = self.answered else {
+            return;
+        };
+        if is_new_session || now > answered + CURRENT {
+            self.interrupted = Some(now);
+        }
+        if now > answered + stream::LOG_AGE / 2 {
+            self.resumed = Some(now);
+        }
     }
 
     /// Classifies a response, before it moves the cursor.
@@ -222,6 +240,14 @@ impl Inputs {
         carrier.and_then(|peer| peer.resumed).is_some_and(|at| flow.seen < at)
     }
 
+    /// Whether some peer's stream has lately been interrupted, so that the peer may have seen packets and sent probes unnoticed.
+    pub(super) fn has_interrupted_stream(&self, now: i64) -> bool {
+        self.peers.values().any(|peer| {
+            let silent_since = peer.answered.filter(|at| now >= at + CURRENT);
+            silent_since.max(peer.interrupted).is_some_and(|at| now < at + PROBING)
+        })
+    }
+
     /// Whether a peer's probes arrive, whatever its stream does.
     pub(super) fn is_heard(&self, node: u32) -> bool {
         let probed = self.peers.get(&NodeId(node.into())).and_then(|peer| peer.probed);
@@ -364,9 +390,7 @@ impl Engine {
             peer.restarted = Some(now());
             running.flows.stream.readers.forget_complete();
         }
-        if peer.answered.is_some_and(|at| now() > at + stream::LOG_AGE / 2) {
-            peer.resumed = Some(now());
-        }
+        peer.note_pause(is_new_session, now());
         let transfer = peer.transfer.after(peer.progress(&header), now());
         if std::mem::replace(&mut peer.transfer, transfer) != transfer && transfer == Transfer::Complete {
             running.flows.request_full_sweep();

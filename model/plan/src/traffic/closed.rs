@@ -77,7 +77,7 @@ pub struct ClosedSession {
     pub sni: Option<String>,
     /// Bytes received from the client.
     pub bytes_from_client: u64,
-    /// Bytes received from the endpoint; `None` if replies bypass the node.
+    /// Bytes received from the endpoint; `None` if replies bypass the node, or only a lost node has counted them.
     pub bytes_from_endpoint: Option<u64>,
     /// Time from the accept to the end.
     pub duration_ms: u64,

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::tracked::{Tracked, tenths};
+use super::ending::Evidence;
+use super::tracked::{Tracked, state, tenths};
 use crate::abi::{Code, FROM_CLIENT, FROM_ENDPOINT, Flow, Operation, flag, mode};
 use crate::engine::services::Service;
 use crate::engine::{FlowTable, Inputs, Program, now, number};
@@ -86,7 +87,7 @@ impl FlowTable {
         let Some(cell) = program.kernel.slots.get(slot) else {
             return;
         };
-        let is_silent_takeover = self.takeovers.is_silent(slot, flow);
+        let ending = self.evidence(inputs, slot, flow).ending(flow, reason);
         self.takeovers.remove(slot);
         let lingers = flow.is_tcp() && !flow.has(flag::HALF_OPEN | flag::UNLINKED);
         let has_ended = lifetime::ending(flow).is_some();
@@ -130,25 +131,33 @@ impl FlowTable {
         if has_failed {
             self.report(slot, flow, service, Event::Opened);
         }
-        let accounted = Tracked::of(&mut self.tracked, slot).accounted[FROM_CLIENT];
-        (self.orphans).note_bytes(slot, flow, flow.bytes[FROM_CLIENT].saturating_sub(accounted));
-        // An endpoint that resets the answer to a probe has closed last, even if this node has seen only its FIN.
-        let reason = self.orphans.close_reason(slot, flow, reason);
-        let reason = program.close_reason(slot, flow, reason);
-        let duration = self
-            .orphans
-            .duration(slot, flow, reason)
-            .or(lifetime::duration(flow, reason));
-        let fin_bytes = self.orphans.fin_bytes(slot, flow, reason);
-        let missed_reply_bytes = self.orphans.missed_reply_bytes(slot, flow, reason);
-        let end = self.orphans.last_event(slot, flow, reason, is_silent_takeover);
+        let reason = program.close_reason(slot, flow, ending.reason);
+        let event = if ending.is_logged {
+            Event::Closed(reason)
+        } else {
+            Event::Released
+        };
         if (self.set_open(slot, false) || has_failed)
-            && let Some(report) = self.report(slot, flow, service, end)
+            && let Some(report) = self.report(slot, flow, service, event)
         {
             report.performance = program.performance(slot, flow);
-            report.row.age = duration.unwrap_or(report.row.age);
-            report.row.bytes[FROM_CLIENT] -= fin_bytes.min(report.row.bytes[FROM_CLIENT]);
-            report.row.bytes[FROM_ENDPOINT] += missed_reply_bytes;
+            report.row.age = (ending.duration.or(lifetime::duration(flow, reason))).unwrap_or(report.row.age);
+            report.row.bytes = [
+                ending.client_bytes,
+                ending.endpoint_bytes.unwrap_or(flow.bytes[FROM_ENDPOINT]),
+            ];
+            report.counts_replies &= ending.endpoint_bytes.is_some();
+        }
+    }
+
+    fn evidence(&mut self, inputs: &Inputs, slot: u32, flow: &Flow) -> Evidence {
+        let tracked = Tracked::of(&mut self.tracked, slot);
+        let new_bytes = flow.bytes[FROM_CLIENT].saturating_sub(tracked.accounted[FROM_CLIENT]);
+        self.orphans.note_bytes(slot, flow, new_bytes);
+        Evidence {
+            may_lack_reports: flow.term > 0 || tracked.has(state::IMPORTED) || inputs.has_interrupted_stream(now()),
+            is_silent_takeover: self.takeovers.is_silent(slot, flow),
+            ..self.orphans.evidence(slot, flow)
         }
     }
 }

@@ -102,6 +102,7 @@ impl FlowTable {
             source: source(flow),
             pool: service.and_then(|service| service.pool.clone()),
             event,
+            counts_replies: flow.mapping.mode == mode::NAT,
             measurements: Vec::new(),
             performance: Performance::default(),
         });

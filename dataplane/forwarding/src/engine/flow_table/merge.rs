@@ -7,7 +7,7 @@ use super::tracked::{Tracked, state, tenths};
 use crate::abi::{Code, FROM_CLIENT, FROM_ENDPOINT, Flow, Mapping, Operation, cookie, flag, mode};
 use crate::engine::{FlowTable, Program, now};
 use crate::kernel::Slot;
-use crate::lifetime::SECOND;
+use crate::lifetime::{SECOND, UNREPORTED_BYTES};
 
 /// The flags that mean the same on every node, and are never cleared.
 const SHARED: u32 =
@@ -156,6 +156,7 @@ impl FlowTable {
 fn merge_counters(cell: &Slot, tracked: &mut Tracked, own: &Flow, remote: &Flow) -> u32 {
     let mut added = 0;
     merge_turn(cell, own, remote);
+    let (own, remote) = (&with_missed_replies(own, remote), &with_missed_replies(remote, own));
     for direction in [FROM_CLIENT, FROM_ENDPOINT] {
         let known = flag::KNOWN[direction];
         let bytes = merged_bytes(own, remote, direction);
@@ -163,10 +164,11 @@ fn merge_counters(cell: &Slot, tracked: &mut Tracked, own: &Flow, remote: &Flow)
         if bytes < own.bytes[direction] {
             cell.bytes[direction].store(bytes, Relaxed);
         }
+        let is_ahead = gained > 0 && bytes > own.bytes[direction];
         // The other node has counted these in its metrics.
         tracked.accounted[direction] += gained;
         let has_new_fin = remote.has(flag::FIN[direction]) && !own.has(flag::FIN[direction]);
-        if remote.has(known) && (gained > 0 || has_new_fin || !own.has(known)) {
+        if remote.has(known) && (is_ahead || has_new_fin || !own.has(known)) {
             cell.sequence[direction].store(remote.sequence[direction], Relaxed);
             let gap = if direction == FROM_CLIENT { flag::GAP } else { 0 };
             cell.flags.fetch_and(!(flag::SEEN[direction] | gap), Relaxed);
@@ -179,6 +181,28 @@ fn merge_counters(cell: &Slot, tracked: &mut Tracked, own: &Flow, remote: &Flow)
         }
     }
     added
+}
+
+/// The sequence number from which a node counts the endpoint's bytes: that of the first reply that it saw, or of the client's first ACK.
+fn first_reply(flow: &Flow) -> Option<u32> {
+    let next = flow.sequence[FROM_ENDPOINT];
+    let counted = flow.bytes[FROM_ENDPOINT] + u64::from(flow.has(flag::FIN[FROM_ENDPOINT]));
+    let is_set = flow.has(flag::KNOWN[FROM_ENDPOINT]) || (next != 0 && !flow.is_pending());
+    (flow.is_tcp() && is_set).then_some(next.wrapping_sub((counted & 0xffff_ffff) as u32))
+}
+
+/// Adds the replies that had passed before this copy of the flow saw its first, so that both copies count from the same number.
+fn with_missed_replies(flow: &Flow, other: &Flow) -> Flow {
+    let mut flow = *flow;
+    // A half-open flow has the number from the SYN-ACK, which an unverified ACK must not change.
+    let may_be_late = flow.has(flag::KNOWN[FROM_ENDPOINT]) && !flow.has(flag::HALF_OPEN);
+    if may_be_late && let Some((own, earlier)) = first_reply(&flow).zip(first_reply(other)) {
+        // A copy that is read while its FIN passes is off by one.
+        if let missed @ 2..UNREPORTED_BYTES = own.wrapping_sub(earlier) {
+            flow.bytes[FROM_ENDPOINT] += u64::from(missed);
+        }
+    }
+    flow
 }
 
 /// A flow without [`flag::REQUESTED`] says that its count of the client's bytes is answered. So the greater count decides, and of equal

@@ -5,14 +5,13 @@
 //! the connection resets it. One in TIME-WAIT answers with an ACK, which the endpoint resets. A live connection only exchanges ACKs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
+use super::ending::{Evidence, Probes, lacks_replies};
 use super::tracked::{Tracked, state};
 use crate::abi::{FROM_CLIENT, FROM_ENDPOINT, Flow, flag, mode};
 use crate::engine::peers::is_open;
 use crate::engine::{Inputs, Program, now, number};
-use crate::lifetime::{SECOND, UNREPORTED_BYTES};
-use crate::session::{Event, Reason};
+use crate::lifetime::SECOND;
 
 /// The silence before a probe, and the time for its answer.
 const INTERVAL: i64 = SECOND;
@@ -33,14 +32,8 @@ const AT_ONCE: usize = 512;
 pub(in crate::engine) struct Orphans {
     by_slot: BTreeMap<u32, Orphan>,
     queue: BTreeSet<(i64, u32)>,
-    single_bytes: BTreeMap<u32, SingleByte>,
-}
-
-/// A flow whose client's count last grew by one. That is the FIN, if only a lost node saw it.
-struct SingleByte {
-    id: u64,
-    /// Whether the flow was then suspected of having ended.
-    is_of_orphan: bool,
+    /// The IDs of the flows whose client's count last grew by one.
+    single_bytes: BTreeMap<u32, u64>,
 }
 
 struct Orphan {
@@ -141,17 +134,6 @@ fn awaits_endpoint_fin(flow: &Flow) -> bool {
         && !flow.has(flag::SEEN[FROM_ENDPOINT] | flag::HALF_OPEN)
 }
 
-/// Whether all of the endpoint's segments have passed a peer whose reports are missing.
-fn lacks_replies(flow: &Flow) -> bool {
-    flow.is_tcp() && flow.mapping.mode == mode::NAT && !flow.has(flag::KNOWN[FROM_ENDPOINT])
-}
-
-/// Whether the reason is something that the client or the endpoint did, and not a decision of this node.
-fn has_ended_itself(reason: Reason) -> bool {
-    use Reason::{BackendFin, BackendRst, ClientFin, ClientRst, ConnectFailed};
-    matches!(reason, ClientFin | BackendFin | ClientRst | BackendRst | ConnectFailed)
-}
-
 fn probes(flow: &Flow) -> u8 {
     PROBES + u8::from(flow.mapping.mode == mode::DIRECT_RETURN || lacks_replies(flow))
 }
@@ -195,30 +177,9 @@ impl Orphans {
     pub(super) fn note_bytes(&mut self, slot: u32, flow: &Flow, bytes: u64) {
         match bytes {
             0 => {}
-            1 => {
-                let id = flow.mapping.id;
-                let is_of_orphan = self.by_slot.get(&slot).is_some_and(|orphan| orphan.id == id);
-                self.single_bytes.insert(slot, SingleByte { id, is_of_orphan });
-            }
+            1 => drop(self.single_bytes.insert(slot, flow.mapping.id)),
             _ => drop(self.single_bytes.remove(&slot)),
         }
-    }
-
-    /// The client's last byte, if it may be a FIN that this node has missed.
-    fn counted_fin(&self, slot: u32, flow: &Flow) -> Option<&SingleByte> {
-        let byte = self.single_bytes.get(&slot)?;
-        (byte.id == flow.mapping.id && !flow.has(flag::FIN[FROM_CLIENT])).then_some(byte)
-    }
-
-    /// Whether the client has answered the probe of another node that took the flow over, after both sides had closed. With ECMP
-    /// such answers reach any node, beside those to its own probes.
-    fn was_probed_by_peer(&self, slot: u32, flow: &Flow) -> bool {
-        let Some(byte) = self.counted_fin(slot, flow) else {
-            return false;
-        };
-        let has_reset_after_fin = flow.has(flag::FIN[FROM_ENDPOINT]) && flow.has(flag::RST[FROM_ENDPOINT]);
-        let has_left_time_wait = byte.is_of_orphan && flow.has(flag::RST[FROM_CLIENT]);
-        flow.term > 0 && (has_reset_after_fin || has_left_time_wait)
     }
 
     pub(in crate::engine) fn probe(&mut self, program: &mut Program, inputs: &Inputs) {
@@ -274,75 +235,18 @@ impl Orphans {
             .filter(|orphan| orphan.probes > 0 && now() < orphan.probed + 2 * INTERVAL && orphan.is_silent(flow))
     }
 
-    /// A session that had ended on a node that is only cut off from this one has been logged there. One without counts would be
-    /// logged with false ones.
-    pub(super) fn last_event(&self, slot: u32, flow: &Flow, reason: Reason, is_silent_takeover: bool) -> Event {
-        let is_reset = matches!(reason, Reason::ClientRst | Reason::BackendRst);
-        let is_released = match self.probed_and_silent(slot, flow) {
-            // This node has ended a connection that was alive, as for a drain or a Rebalance.
-            Some(_) if !has_ended_itself(reason) => false,
-            Some(orphan) => orphan.is_carrier_alive || orphan.is_unreported,
-            None if !is_reset || flow.has(flag::HALF_OPEN) => false,
-            // A peer has taken the flow over too, and the reset answers its probe.
-            None if is_silent_takeover && self.had_ended_before_reset(slot, flow) => true,
-            None => lacks_replies(flow) && !flow.is_handed_over(),
-        };
-        if is_released {
-            Event::Released
-        } else {
-            Event::Closed(reason)
-        }
-    }
-
-    /// Whether the sender of the reset no longer had the connection, although this node has seen neither a FIN nor data from the client.
-    fn had_ended_before_reset(&self, slot: u32, flow: &Flow) -> bool {
-        // An endpoint resets the client's answer from TIME-WAIT, which is one number ahead.
-        let answers_probe = flow.has(flag::RST[FROM_CLIENT]) || self.counted_fin(slot, flow).is_some();
-        flow.has(flag::NO_SOCKET) && !flow.has(flag::FIN[FROM_CLIENT]) && answers_probe
-    }
-
-    /// 1 if the answer to a probe has counted the client's FIN, which only the lost node saw, as a byte.
-    pub(super) fn fin_bytes(&self, slot: u32, flow: &Flow, reason: Reason) -> u64 {
-        let is_unseen = reason == Reason::ClientFin && !flow.has(flag::FIN[FROM_CLIENT]);
-        u64::from(is_unseen && (self.probed_and_silent(slot, flow).is_some() || self.was_probed_by_peer(slot, flow)))
-    }
-
-    /// The endpoint's bytes that only the lost node saw. The client's answer from TIME-WAIT acknowledges them, and the endpoint's FIN.
-    pub(super) fn missed_reply_bytes(&self, slot: u32, flow: &Flow, reason: Reason) -> u64 {
-        if flow.mapping.mode != mode::NAT || lacks_replies(flow) || self.fin_bytes(slot, flow, reason) == 0 {
-            return 0;
-        }
-        // With ECMP the answer may have passed a peer that has not reported it yet. The acknowledgement is then old, or unset.
-        let has_answer = self.counted_fin(slot, flow).is_some();
-        match flow.ack.wrapping_sub(flow.sequence[FROM_ENDPOINT]) {
-            ahead @ 1..UNREPORTED_BYTES if has_answer => u64::from(ahead - 1),
-            _ => 0,
-        }
-    }
-
-    /// The duration of a flow that only a probe has ended.
-    pub(super) fn duration(&self, slot: u32, flow: &Flow, reason: Reason) -> Option<Duration> {
-        if !has_ended_itself(reason) {
-            return None;
-        }
-        let nanoseconds = self.probed_and_silent(slot, flow)?.seen - flow.created;
-        Some(Duration::from_nanos(nanoseconds.try_into().unwrap_or(0)))
-    }
-
-    /// A reset that answers a probe comes from the side that closed last.
-    pub(super) fn close_reason(&self, slot: u32, flow: &Flow, reason: Reason) -> Reason {
-        let orphan = self.probed_and_silent(slot, flow);
-        match reason {
-            Reason::BackendRst | Reason::ClientRst if self.was_probed_by_peer(slot, flow) => Reason::ClientFin,
-            Reason::BackendRst if orphan.is_some() => Reason::ClientFin,
-            Reason::ClientRst
-                if orphan
-                    .is_some_and(|orphan| orphan.was_in_time_wait(flow) || self.counted_fin(slot, flow).is_some()) =>
-            {
-                Reason::ClientFin
-            }
-            Reason::ClientRst if orphan.is_some() && !flow.has(flag::HALF_OPEN) => Reason::BackendFin,
-            _ => reason,
+    /// What the probes and the last counts say about a flow that is being closed.
+    pub(super) fn evidence(&mut self, slot: u32, flow: &Flow) -> Evidence {
+        let probes = self.probed_and_silent(slot, flow).map(|orphan| Probes {
+            last_packet: orphan.seen,
+            was_in_time_wait: orphan.was_in_time_wait(flow),
+            is_carrier_alive: orphan.is_carrier_alive,
+            is_unreported: orphan.is_unreported,
+        });
+        Evidence {
+            probes,
+            ends_with_single_byte: self.single_bytes.remove(&slot) == Some(flow.mapping.id),
+            ..Evidence::default()
         }
     }
 }
@@ -350,117 +254,6 @@ impl Orphans {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn reset_flow_is_logged_only_if_its_replies_were_counted() {
-        let event = |flags| {
-            let mut flow = Flow {
-                flags,
-                ..Flow::default()
-            };
-            (flow.mapping.mode, flow.mapping.client.protocol) = (mode::NAT, crate::abi::TCP);
-            Orphans::default().last_event(0, &flow, Reason::ClientRst, false)
-        };
-        assert_eq!(
-            [0, flag::KNOWN[FROM_ENDPOINT]].map(event),
-            [Event::Released, Event::Closed(Reason::ClientRst)]
-        );
-    }
-
-    #[test]
-    fn silent_takeover_is_not_logged_if_its_connection_had_already_ended() {
-        let (client, endpoint) = (flag::RST[FROM_CLIENT], flag::RST[FROM_ENDPOINT]);
-        for (flags, bytes, is_silent, is_logged) in [
-            (client | flag::NO_SOCKET, 0, true, false),
-            (endpoint | flag::NO_SOCKET, 1, true, false),
-            (client, 0, true, true),
-            (client | flag::NO_SOCKET, 0, false, true),
-            (client | flag::NO_SOCKET | flag::FIN[FROM_CLIENT], 0, true, true),
-            (endpoint | flag::NO_SOCKET, 64, true, true),
-        ] {
-            let mut flow = Flow::default();
-            (flow.flags, flow.term) = (flags | flag::KNOWN[FROM_ENDPOINT], 1);
-            (flow.mapping.mode, flow.mapping.client.protocol) = (mode::NAT, crate::abi::TCP);
-            let mut orphans = Orphans::default();
-            orphans.note_bytes(0, &flow, bytes);
-            let event = orphans.last_event(0, &flow, Reason::ClientRst, is_silent);
-            assert_eq!(event != Event::Released, is_logged, "{flags:x} {bytes} {is_silent}");
-        }
-    }
-
-    #[test]
-    fn session_that_this_node_closes_during_its_probes_is_logged() {
-        let mut flow = Flow::default();
-        (flow.mapping.mode, flow.mapping.client.protocol) = (mode::NAT, crate::abi::TCP);
-        let mut orphans = Orphans::default();
-        orphans.add(0, &flow, now(), true);
-        orphans.by_slot.get_mut(&0).expect("added").probes = 1;
-        let event = |reason| orphans.last_event(0, &flow, reason, true);
-        assert_eq!(event(Reason::Rebalanced), Event::Closed(Reason::Rebalanced));
-        assert_eq!(event(Reason::BackendFin), Event::Released);
-        assert_eq!(orphans.duration(0, &flow, Reason::Rebalanced), None);
-    }
-
-    #[test]
-    fn answer_to_the_probe_of_a_peer_is_no_byte() {
-        for (term, expected) in [(0, (Reason::BackendRst, 0)), (1, (Reason::ClientFin, 1))] {
-            let flow = Flow {
-                flags: flag::FIN[FROM_ENDPOINT] | flag::RST[FROM_ENDPOINT],
-                term,
-                ..Flow::default()
-            };
-            let mut orphans = Orphans::default();
-            orphans.note_bytes(0, &flow, 1);
-            let reason = orphans.close_reason(0, &flow, Reason::BackendRst);
-            assert_eq!((reason, orphans.fin_bytes(0, &flow, reason)), expected);
-        }
-    }
-
-    #[test]
-    fn reset_that_answers_a_peer_ends_only_an_orphan_without_its_last_byte() {
-        for (is_orphan, expected) in [(false, (Reason::ClientRst, 0)), (true, (Reason::ClientFin, 1))] {
-            let mut flow = Flow {
-                term: 1,
-                ..Flow::default()
-            };
-            (flow.mapping.mode, flow.mapping.client.protocol) = (mode::DIRECT_RETURN, crate::abi::TCP);
-            let mut orphans = Orphans::default();
-            if is_orphan {
-                orphans.add(0, &flow, now(), false);
-            }
-            // The ACK from TIME-WAIT and the reset are more packets than this node's own probes explain.
-            orphans.note_bytes(0, &flow, 1);
-            (flow.packets[FROM_CLIENT], flow.flags) = (2, flag::RST[FROM_CLIENT]);
-            let reason = orphans.close_reason(0, &flow, Reason::ClientRst);
-            assert_eq!((reason, orphans.fin_bytes(0, &flow, reason)), expected);
-        }
-    }
-
-    #[test]
-    fn answer_to_a_probe_shows_the_replies_that_a_lost_node_did_not_report() {
-        let next = u32::MAX - 9;
-        for (ack, answer_bytes, expected) in [
-            (next.wrapping_add(64 + 1), 1, 64),
-            (next, 1, 0),
-            (next - 5, 1, 0),
-            (1 << 30, 1, 0),
-            (0, 0, 0),
-        ] {
-            let mut flow = Flow {
-                flags: flag::KNOWN[FROM_ENDPOINT],
-                sequence: [0, next],
-                ..Flow::default()
-            };
-            (flow.mapping.mode, flow.mapping.client.protocol) = (mode::NAT, crate::abi::TCP);
-            let mut orphans = Orphans::default();
-            orphans.add(0, &flow, now(), false);
-            orphans.by_slot.get_mut(&0).expect("added").probes = 1;
-            orphans.note_bytes(0, &flow, answer_bytes);
-            (flow.ack, flow.packets) = (ack, [answer_bytes, 1]);
-            let reason = orphans.close_reason(0, &flow, Reason::BackendRst);
-            assert_eq!(orphans.missed_reply_bytes(0, &flow, reason), expected);
-        }
-    }
 
     #[test]
     fn second_takeover_continues_the_probes_unless_replies_would_show_the_end() {
