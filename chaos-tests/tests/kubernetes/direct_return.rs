@@ -288,6 +288,7 @@ fn pods_see_their_clients_through_a_rollout_and_a_power_cut() {
         site.lab.power_on(owner);
         site.lab.wait_for_voters();
     }
+    strict_arp_is_advised_and_helps(&mut site, &app, sockets);
     source_ranges_apply(&site, &app, sockets[0]);
     unreachable_nodes_are_named(&site);
 }
@@ -331,6 +332,31 @@ fn roll_out(site: &Site, sockets: [SocketAddr; 2], first: &Value) {
         site.kubernetes.api.delete(first);
         site.wait_only(sockets, WORKERS[1].2);
     });
+}
+
+/// In mode IPVS, kube-proxy puts the Service's address on an interface of its node, and `strictARP` sets two sysctls. The lab's kernel
+/// may lack IPVS, so the test does both.
+fn strict_arp_is_advised_and_helps(site: &mut Site, app: &Value, sockets: [SocketAddr; 2]) {
+    let (node, address) = (WORKERS[0].0, sockets[0].ip());
+    let owner = site.lab.settled(address).0;
+    let add = format!("ip link add kube-ipvs0 type bridge; ip address add {address}/32 dev kube-ipvs0");
+    site.lab.must(node, &add);
+    site.lab.cut_power_unchecked(owner);
+    let is_advised = |site: &Site| {
+        site.kubernetes.api.read(app)["status"]
+            .to_string()
+            .contains("strictARP")
+    };
+    wait::until_equal("the Service names the setting", &true, || is_advised(site));
+    site.lab.must(
+        node,
+        "echo 1 >/proc/sys/net/ipv4/conf/all/arp_ignore; echo 2 >/proc/sys/net/ipv4/conf/all/arp_announce",
+    );
+    wait::until_equal("the Service names the setting", &false, || is_advised(site));
+    site.wait_only(sockets, WORKERS[1].2);
+    site.lab.must(node, "ip link del kube-ipvs0");
+    site.lab.power_on(owner);
+    site.lab.wait_for_voters();
 }
 
 fn source_ranges_apply(site: &Site, app: &Value, server: SocketAddr) {
