@@ -34,7 +34,7 @@ async fn requests_update_metrics() {
     metrics::set_global_recorder(recorder).expect("the only recorder");
     let limits = Limits {
         watches: 1,
-        request_timeout: Duration::from_millis(200),
+        request_timeout: Duration::from_secs(5),
         ..Limits::default()
     };
     let server = Server::with_limits(limits).await;
