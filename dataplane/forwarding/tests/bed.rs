@@ -322,15 +322,20 @@ impl Node {
 
     /// The ingress program. Unlike [`Node::run`], several threads can run it at once.
     pub(crate) fn program(&self) -> SchedClassifier {
+        self.program_named("forward")
+    }
+
+    /// One of the programs that use the flow table.
+    pub(crate) fn program_named(&self, name: &'static str) -> SchedClassifier {
         let table = self.forwarder.export().expect("an export").1.expect("a flow table");
         let table = MapData::from_fd(table)
             .and_then(|map| map.info())
             .expect("a BPF map")
             .id();
         let info = loaded_programs().flatten().find(|info| {
-            info.name() == b"forward" && info.map_ids().ok().flatten().is_some_and(|ids| ids.contains(&table))
+            info.name() == name.as_bytes() && info.map_ids().ok().flatten().is_some_and(|ids| ids.contains(&table))
         });
-        SchedClassifier::from_program_info(info.expect("a loaded program"), "forward".into()).expect("a classifier")
+        SchedClassifier::from_program_info(info.expect("a loaded program"), name.into()).expect("a classifier")
     }
 
     /// Waits for a frame that the node sends.

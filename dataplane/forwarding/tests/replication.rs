@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use aya::maps::{HashMap, Map, MapData};
 use aya::programs::{SchedClassifier, TcAttachType};
 use etherparse::TcpHeaderSlice;
 use guideway_forwarding::{Cluster, Event, Reason};
@@ -212,6 +213,31 @@ fn standing_by(old: &Node, number: u8) -> Node {
     let pool = pool(true, &[1, 1], mode(ForwardingMode::Nat));
     new.apply(&plan(socket(true, Protocol::Tcp), pool, ClientSettings::default()));
     new
+}
+
+/// Without the key it would take the peer's probes for forged, and reset the second chances that are meant for that peer.
+#[test]
+fn the_next_process_has_the_key_of_a_peer_before_its_first_pull() {
+    let [peer, old] = pair(true, Protocol::Tcp);
+    until("the peer is connected", || {
+        old.forwarder.has_second_chance().then_some(())
+    });
+    let (state, table) = old.forwarder.export().expect("descriptors");
+    let new = Node::start(2, 4096);
+    new.forwarder.take_over(&state, table).expect("the same version");
+    new.forwarder.import_keys(&old.forwarder.export_keys());
+    let pool = pool(true, &[1, 1], mode(ForwardingMode::Nat));
+    new.apply(&plan(socket(true, Protocol::Tcp), pool, ClientSettings::default()));
+
+    let ids = new
+        .program_named("receive_record")
+        .info()
+        .and_then(|info| info.map_ids())
+        .expect("maps");
+    let mut maps = ids.into_iter().flatten().flat_map(MapData::from_id);
+    let senders = maps.find(|map| map.info().is_ok_and(|info| info.name() == b"senders"));
+    let senders = HashMap::<_, u32, [u64; 3]>::try_from(Map::HashMap(senders.expect("the map"))).expect("its types");
+    assert_eq!(Vec::from_iter(senders.keys().flatten().map(u64::from)), [peer.id.0]);
 }
 
 #[test]

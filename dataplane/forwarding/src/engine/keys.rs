@@ -61,10 +61,10 @@ impl Inputs {
 }
 
 impl Program {
-    /// Call it before the program is attached.
+    /// Call it before the program is attached. Any peer's stream may be interrupted before this process has pulled it.
     pub(super) fn inherit_keys(&mut self, inputs: &Inputs, own: RecordKey) -> Result<(), MapError> {
         self.record_key = own.key;
         self.kernel.set_sequence(own.sequence.saturating_add(SEQUENCE_GAP))?;
-        (inputs.disconnected()).try_for_each(|(node, peer)| self.program_sender(node, peer, true))
+        (inputs.peers.iter()).try_for_each(|(node, peer)| self.program_sender(*node, peer, true))
     }
 }
