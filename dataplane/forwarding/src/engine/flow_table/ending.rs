@@ -1,4 +1,4 @@
-//! Decides what the line of a closed session says. Pure.
+//! Derives the close reason, duration and byte counts of a closed session. Pure.
 //!
 //! A connection can end on a node whose reports are missing. A probe (`orphans.rs`) then draws a reset, which is not the real end, and
 //! the flow's counts may lack data or include a FIN. With ECMP the answer to a peer's probe can reach this node too.
@@ -9,7 +9,7 @@ use crate::abi::{FROM_CLIENT, FROM_ENDPOINT, Flow, flag, mode};
 use crate::lifetime::UNREPORTED_BYTES;
 use crate::session::Reason;
 
-/// What a node knows about the end of a flow, besides the flow itself.
+/// The probe results and replication state from which a node infers the real end of a flow.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Evidence {
     /// Set if the flow has carried only the answers to this node's probes.

@@ -235,7 +235,7 @@ impl Orphans {
             .filter(|orphan| orphan.probes > 0 && now() < orphan.probed + 2 * INTERVAL && orphan.is_silent(flow))
     }
 
-    /// What the probes and the last counts say about a flow that is being closed.
+    /// Returns the probe results of a flow that is being closed, and whether its last count was a single byte.
     pub(super) fn evidence(&mut self, slot: u32, flow: &Flow) -> Evidence {
         let probes = self.probed_and_silent(slot, flow).map(|orphan| Probes {
             last_packet: orphan.seen,
