@@ -6,7 +6,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 source scripts/test-build.sh
 
-release=6e0737b
+release=69056460
 source=$target/previous/$release
 
 build_release() {

@@ -1,6 +1,7 @@
 //! Stored data of a release: a data directory with a snapshot and a log tail, a backup, and what the release's API said of them.
 
 mod level_10;
+mod level_11;
 mod level_7;
 mod level_8;
 mod level_9;
@@ -183,6 +184,9 @@ pub fn record(into: &Path) {
     }
     if level >= Some(10) {
         level_10::configure(&node, [tcp[1], tcp[2]]);
+    }
+    if level >= Some(11) {
+        level_11::configure(&node, [tcp[1], tcp[2]]);
     }
     let printed = node
         .guideway(&["token", "create", "jane", "--lifetime", "3650d"])

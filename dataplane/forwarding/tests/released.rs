@@ -129,7 +129,7 @@ type Messages = BTreeMap<String, Vec<u8>>;
 
 pub(crate) fn golden(case: &str) -> Messages {
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../chaos-tests/released");
-    let text = std::fs::read_to_string(format!("{directory}/0.5.0/formats/forwarding.txt")).expect("a golden file");
+    let text = std::fs::read_to_string(format!("{directory}/0.6.0/formats/forwarding.txt")).expect("a golden file");
     let lines = text
         .lines()
         .filter_map(|line| line.strip_prefix(case)?.trim().split_once(' '));

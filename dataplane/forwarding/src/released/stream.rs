@@ -21,7 +21,7 @@ const NOW: i64 = 1 << 40;
 
 #[test]
 fn responses_match_the_release() {
-    let golden = super::golden("0.5.0/formats/forwarding.txt");
+    let golden = super::golden("0.6.0/formats/forwarding.txt");
     for response in responses() {
         let prefix = format!("{} response ", response.case);
         let hex = golden
@@ -45,7 +45,7 @@ fn responses_match_the_release() {
 #[test]
 fn exported_connections_match_the_release() {
     let hex = String::from_iter(connections().lock().export().iter().map(|byte| format!("{byte:02x}")));
-    assert_eq!(hex + "\n", super::golden("0.5.0/formats/proxied-connections.txt"));
+    assert_eq!(hex + "\n", super::golden("0.6.0/formats/proxied-connections.txt"));
 }
 
 /// One proxied connection on a floating address.

@@ -133,3 +133,19 @@ pub(crate) fn respond(stream: UnixStream, data_plane: &DataPlane) -> io::Result<
     };
     channel.send(&closed)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The rows of a response are those of `peer-rpc.txt`.
+    #[test]
+    fn requests_match_the_release() {
+        let golden = include_str!("../../../../chaos-tests/released/0.6.0/formats/old-process-requests.txt");
+        assert_eq!(golden.lines().count(), 4);
+        for line in golden.lines() {
+            let request: Request = serde_json::from_str(line).expect("a request");
+            assert_eq!(serde_json::to_string(&request).expect("JSON"), line);
+        }
+    }
+}
