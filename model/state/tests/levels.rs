@@ -39,6 +39,11 @@ fn level_10_gives_the_released_state() {
 }
 
 #[test]
+fn level_11_gives_the_released_state() {
+    check(11, 6);
+}
+
+#[test]
 fn finalizing_level_6_gives_the_released_state() {
     check_finalize(6);
 }
@@ -58,7 +63,12 @@ fn finalizing_level_9_gives_the_released_state() {
     check_finalize(9);
 }
 
-const LAST_RELEASED: u32 = 10;
+#[test]
+fn finalizing_level_10_gives_the_released_state() {
+    check_finalize(10);
+}
+
+const LAST_RELEASED: u32 = 11;
 
 fn directory(level: u32) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../testdata/level-{level}"))
