@@ -11,7 +11,7 @@ use guideway_chaos_tests::{Addresses, http, wait};
 use serde_json::Value;
 
 /// The level of the last release.
-const SERVED_LEVEL: u64 = 10;
+const SERVED_LEVEL: u64 = 11;
 
 #[test]
 fn a_released_data_directory_opens_whole() {

@@ -60,7 +60,7 @@ fn come_up(fixture: &Path, order: [usize; 3], is_tail_committed: bool) {
     let tail = api::path_of(&manifest::config_map(logs::UNCOMMITTED, ""));
     for member in &members {
         let api = member.api();
-        assert_eq!(data::levels(&api)[0], 10);
+        assert_eq!(data::levels(&api)[0], 11);
         data::assert_objects(&api, &expected, |object| !data::is_built_in(object) && !is_tail(object));
         assert_eq!(api.get(&tail).expect("a response").is_success(), is_tail_committed);
         wait::until("the listener", || {
@@ -80,13 +80,14 @@ fn conditional_writes_after_a_finalize_keep_their_outcome() {
     let is_acknowledged = |object: &&Value| object["metadata"]["labels"]["write"] == "acknowledged";
     assert_eq!(expected.iter().filter(is_acknowledged).count(), 2);
     node.start();
-    data::assert_objects(&node.api(), &expected, |_| true);
+    // The node finalizes the level of the last release, which adds to the built-in roles.
+    data::assert_objects(&node.api(), &expected, |object| !data::is_built_in(object));
 
     // The release took no snapshot after its Finalize.
     wait_for_snapshot(&node);
     node.kill();
     node.start();
-    data::assert_objects(&node.api(), &expected, |_| true);
+    data::assert_objects(&node.api(), &expected, |object| !data::is_built_in(object));
 }
 
 fn wait_until_ready(member: &Member) {

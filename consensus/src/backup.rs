@@ -335,9 +335,9 @@ mod tests {
     fn foreign_and_newer_files_are_rejected() {
         assert!(matches!(read(b""), Err(BackupError::Foreign { .. })));
         assert!(matches!(read(b"apiVersion: v1\n"), Err(BackupError::Foreign { .. })));
-        let error = read(b"guideway-backup 7\nwhatever").expect_err("newer").to_string();
+        let error = read(b"guideway-backup 8\nwhatever").expect_err("newer").to_string();
         assert!(
-            error.contains("version 7, this binary reads up to version 6"),
+            error.contains("version 8, this binary reads up to version 7"),
             "{error}"
         );
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_resources::{Kind, Object, ObjectKey, level};
+use guideway_resources::{Kind, Object, ObjectKey};
 use guideway_state::State;
 use guideway_state::serving::{Settings, Subject, settings_along, settings_of, values_of};
 
@@ -42,7 +42,7 @@ pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameter
             });
         }
         let status = EffectivePolicyStatus {
-            policies_add_up: state.level() >= level::INHERITANCE,
+            policies_add_up: true,
             settings: rows(&state, &target, subjects),
         };
         let (namespace, name) = (target.namespace.as_deref().unwrap_or_default(), target.name());

@@ -16,7 +16,7 @@ pub struct EffectivePolicyBody {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EffectivePolicyStatus {
-    /// False until the cluster is finalized at level 11; the most specific policy then applies alone.
+    /// Always true: each setting comes from the most specific policy that has it.
     pub policies_add_up: bool,
     /// The fields that an object sets. The others have their defaults.
     pub settings: Vec<SettingInForce>,

@@ -32,8 +32,7 @@ pub struct Finalized {
     pub from: u32,
     /// The level after, or the one that a dry run would reach.
     pub to: u32,
-    /// The changes of behaviour that come with that level. The last release does not send them.
-    #[serde(default)]
+    /// The changes of behaviour that come with that level.
     pub changes: Vec<LevelChange>,
 }
 
@@ -49,7 +48,7 @@ pub enum FinalizeMode {
     AcceptChanges,
 }
 
-/// A command and a node of the last release exchange only whether it is a dry run.
+/// On the wire a mode is whether it is a dry run, or null if it accepts changes.
 impl From<FinalizeMode> for Option<bool> {
     fn from(mode: FinalizeMode) -> Option<bool> {
         match mode {

@@ -49,24 +49,24 @@ fn backup_version(member: &Member) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn formats_change_only_after_finalize() {
-    let mut cluster = Cluster::start_at(10, 3, Tuning::default()).await;
-    restart_at(&mut cluster, 0, 11).await;
-    restart_at(&mut cluster, 1, 11).await;
+    let mut cluster = Cluster::start_at(11, 3, Tuning::default()).await;
+    restart_at(&mut cluster, 0, 12).await;
+    restart_at(&mut cluster, 1, 12).await;
     let message = refusal(&cluster).await;
     assert!(
-        message.contains("0.6.0 or newer") && message.contains("node-3 runs 0.0.0"),
+        message.contains("0.7.0 or newer") && message.contains("node-3 runs 0.0.0"),
         "{message}"
     );
 
     // An entry that the third node cannot decode must not reach its log, even as a refused one.
     let node = cluster.members[0].node();
-    let proposed = node.propose(Command::Finalize { level: 11 }).await.expect("an answer");
+    let proposed = node.propose(Command::Finalize { level: 12 }).await.expect("an answer");
     assert!(
         matches!(proposed.outcome, Outcome::Refused(Refusal::NodeTooOld { .. })),
         "{proposed:?}"
     );
 
-    restart_at(&mut cluster, 2, 11).await;
+    restart_at(&mut cluster, 2, 12).await;
     cluster.members[2].shut_down().await;
     let message = refusal(&cluster).await;
     assert!(message.contains("node-3 is down"), "{message}");
@@ -77,30 +77,30 @@ async fn formats_change_only_after_finalize() {
     })
     .await;
     for member in cluster.running() {
-        assert_eq!((member.state().level(), identity_version(member)), (10, 5));
-        assert_eq!(backup_version(member), "guideway-backup 5");
+        assert_eq!((member.state().level(), identity_version(member)), (11, 6));
+        assert_eq!(backup_version(member), "guideway-backup 6");
     }
 
     let raised_from = |from| Finalized {
         from,
-        to: 11,
+        to: 12,
         changes: Vec::new(),
     };
     assert_eq!(
         node.finalize(FinalizeMode::RefuseChanges).await.expect("ready"),
-        raised_from(10)
+        raised_from(11)
     );
     assert_eq!(
         node.finalize(FinalizeMode::RefuseChanges).await.expect("done"),
-        raised_from(11)
+        raised_from(12)
     );
     eventually("every data directory is marked", || async {
-        cluster.running().all(|member| identity_version(member) == 6)
+        cluster.running().all(|member| identity_version(member) == 7)
     })
     .await;
-    assert_eq!(backup_version(&cluster.members[2]), "guideway-backup 6");
+    assert_eq!(backup_version(&cluster.members[2]), "guideway-backup 7");
     node.propose(write("after", 1)).await.expect("committed");
-    restart_at(&mut cluster, 0, 11).await;
+    restart_at(&mut cluster, 0, 12).await;
     cluster.equal_states().await;
     assert_eq!(written(&cluster.members[0].state(), "after"), Some(1));
 }
@@ -108,16 +108,16 @@ async fn formats_change_only_after_finalize() {
 #[tokio::test(flavor = "multi_thread")]
 async fn old_binary_join_reports_required_version() {
     let cluster = Cluster::start(1, Tuning::default()).await;
-    assert_eq!(identity_version(&cluster.members[0]), 6);
+    assert_eq!(identity_version(&cluster.members[0]), 7);
     let directory = tempfile::tempdir().expect("a directory");
     let mut old = facts("old", "127.0.0.1:1".parse().expect("an address"));
-    old.level = 10;
+    old.level = 11;
     let joined = guideway_consensus::join(directory.path(), joining(cluster.members[0].token().await, old)).await;
     let Err(JoinError::Unreachable { problem, .. }) = joined else {
         panic!("{joined:?}");
     };
     assert!(
-        problem.contains("upgrade that node to Guideway 0.6.0 or newer"),
+        problem.contains("upgrade that node to Guideway 0.7.0 or newer"),
         "{problem}"
     );
     assert_eq!(cluster.members[0].state().nodes().count(), 1);
@@ -128,7 +128,7 @@ async fn old_member_is_excluded_from_quorum() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let old = &mut cluster.members[2];
     old.shut_down().await;
-    old.facts.level = 10;
+    old.facts.level = 11;
     old.start().await;
     let id = old.id;
     eventually("it is marked down", || async {

@@ -46,10 +46,6 @@ pub struct Cluster {
     pub is_liveness_confirmed: bool,
     /// Whether the node hears from a leader, so that `is_live` is current.
     pub has_leader: bool,
-    /// Whether mode Auto forwards without asking the node's firewall, as it does until the cluster is finalized at level 11.
-    pub ignores_firewall: bool,
-    /// Whether all nodes send the probes that show whether the switches pass second chances.
-    pub probes_foreign_sources: bool,
 }
 
 /// Another member.

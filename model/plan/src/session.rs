@@ -112,7 +112,7 @@ pub struct SessionRow {
     pub peer: Option<SocketAddr>,
     /// The endpoint; `None` until one is selected.
     pub endpoint: Option<SocketAddr>,
-    /// The port that the client dialled; 0 from a node before 0.5.
+    /// The port that the client dialled.
     #[serde(default, skip_serializing_if = "is_default")]
     pub port: u16,
     /// The node's address toward the endpoint; `None` before it connects, and with DirectReturn.

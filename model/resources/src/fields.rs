@@ -105,6 +105,7 @@ impl Row {
         Row { effect, ..self }
     }
 
+    #[expect(dead_code, reason = "the last release has every field")]
     const fn since(self, level: u32) -> Row {
         Row { level, ..self }
     }

@@ -4,7 +4,7 @@
 //! `State::apply` and in what it calls, and nowhere else.
 
 /// The highest level that this code can apply. A new cluster starts at it; an upgraded one reaches it by `Command::Finalize`.
-pub const CURRENT: u32 = 11;
+pub const CURRENT: u32 = 12;
 /// The level of the last release, and the lowest that is served.
 pub const PREVIOUS: u32 = CURRENT - 1;
 /// The level of the first release.
@@ -34,7 +34,8 @@ pub const fn release(level: u32) -> Release {
         8 => Release { version: "0.3.0", log: 3, snapshot: 5, backup: 3, identity: 3 },
         9 => Release { version: "0.4.0", log: 4, snapshot: 6, backup: 4, identity: 4 },
         10 => Release { version: "0.5.0", log: 5, snapshot: 7, backup: 5, identity: 5 },
-        11.. => Release { version: "0.6.0", log: 6, snapshot: 8, backup: 6, identity: 6 },
+        11 => Release { version: "0.6.0", log: 6, snapshot: 8, backup: 6, identity: 6 },
+        12.. => Release { version: "0.7.0", log: 7, snapshot: 9, backup: 7, identity: 7 },
     }
 }
 
@@ -119,9 +120,6 @@ pub const CLOSED_BY_DEFAULT: u32 = 11;
 /// From this level on, a pending `SurvivesNodeLoss` says what the node waits for.
 pub const PENDING_DETAILS: u32 = 11;
 
-/// From this level on, the nodes probe whether the switches pass second chances.
-pub const SECOND_CHANCE_PROBES: u32 = 11;
-
 /// From this level on, a mirrored Service with `sessionAffinity: ClientIP` reports whether kube-proxy sees its clients.
 pub const KUBE_PROXY_AFFINITY: u32 = 11;
 
@@ -130,9 +128,6 @@ pub const SERVERS: u32 = 11;
 
 /// Neither a new user of a floating address nor the Drain of an endpoint derives the status of the other users again.
 pub const INDEPENDENT_USERS: u32 = 11;
-
-/// Introduced the redirect to HTTPS.
-pub const REDIRECTS: u32 = 11;
 
 /// Messages name commands and flags in words that suit the command line, REST and the dashboard alike.
 pub const COMMANDS_IN_MESSAGES: u32 = 11;

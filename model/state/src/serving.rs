@@ -17,10 +17,8 @@ use guideway_plan::Explanation;
 pub use guideway_status::healthy::ENDPOINTS_DOWN;
 
 pub use self::affected::{created_between, routes_using};
-pub(crate) use self::firewall::auto_routes_without_acl;
 pub use self::firewall::{is_forwarded_from_start, may_be_forwarded, unfiltered_routes};
 pub use self::frontends::removed_frontends;
-pub(crate) use self::in_force::subject_owners;
 pub use self::in_force::{Settings, Sources, Subject, settings_along, settings_of, values_of};
 pub use self::leftovers::leftovers;
 pub use self::losses::ChangeEffect;

@@ -535,8 +535,8 @@ mod tests {
     fn errors_name_unknown_version_or_command() {
         assert_eq!(decode_proposal(b""), Err(WireError::Empty));
         assert_eq!(
-            decode_proposal(b"\x07{}"),
-            Err(WireError::UnknownVersion { found: 7, known: 6 })
+            decode_proposal(b"\x08{}"),
+            Err(WireError::UnknownVersion { found: 8, known: 7 })
         );
         let read = |json: &str| decode_proposal(&[&[1], json.as_bytes()].concat()).expect_err("invalid entry");
         for json in [

@@ -97,8 +97,6 @@ pub(crate) fn cluster(state: &State, node: NodeId, view: &View, resolved: &BTree
         unrouted: unrouted.map(|(address, _)| *address).collect(),
         is_liveness_confirmed: false,
         has_leader: false,
-        ignores_firewall: state.level() < guideway_resources::level::CLOSED_BY_DEFAULT,
-        probes_foreign_sources: state.level() >= guideway_resources::level::SECOND_CHANCE_PROBES,
     }
 }
 

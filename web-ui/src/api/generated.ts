@@ -6835,7 +6835,7 @@ export interface components {
             metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
             /** @description The settings and their sources. */
             status?: {
-                /** @description False until the cluster is finalized at level 11; the most specific policy then applies alone. */
+                /** @description Always true: each setting comes from the most specific policy that has it. */
                 policiesAddUp?: boolean;
                 /** @description The fields that an object sets. The others have their defaults. */
                 settings?: {

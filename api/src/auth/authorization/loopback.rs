@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use guideway_resources::{Kind, Object, level};
+use guideway_resources::{Kind, Object};
 use guideway_state::command::Part;
 use guideway_state::rbac::{Attributes, ResourceAttributes, authorize};
 use guideway_state::{Command, State};
@@ -30,9 +30,6 @@ pub(crate) fn restrict_endpoints(state: &State, target: &Target, command: &mut C
         let (resource, name) = (&target.resource, &object.meta().name);
         let status = Status::forbidden(format!("{} {name:?} is forbidden: {rule}", resource.qualified()));
         return Err(status.about(resource.group, resource.plural, name));
-    }
-    if state.level() < level::CLOSED_BY_DEFAULT {
-        return Ok(());
     }
     let stored = state.get(&object.key());
     let before = stored.map(names_and_ports).unwrap_or_default();

@@ -10,9 +10,9 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{Response, StatusCode};
+use guideway_resources::duration;
 use guideway_resources::object::FieldValidation;
 use guideway_resources::resource::{Drain, DrainPhase, Drained};
-use guideway_resources::{duration, level};
 use guideway_state::State;
 use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -200,7 +200,7 @@ fn manifests(
         spec.insert("target".to_owned(), drained);
         manifest(name, &Value::Object(spec))
     };
-    if scope.is_none() && (state.level() < level::SERVERS || target.name().parse::<SocketAddr>().is_ok()) {
+    if scope.is_none() && target.name().parse::<SocketAddr>().is_ok() {
         let endpoints = state.endpoints_of_server(None, target.name()).into_iter();
         let addresses = BTreeSet::from_iter(endpoints.map(|endpoint| endpoint.address));
         let of_endpoint = addresses.into_iter().map(|address| {

@@ -199,9 +199,7 @@ impl PeerProbes {
                     continue;
                 };
                 // It goes first, so that it is not the later one when a link returns.
-                if inputs.cluster.probes_foreign_sources {
-                    paths.push((Path::ForeignSource(*interface), hop));
-                }
+                paths.push((Path::ForeignSource(*interface), hop));
                 paths.push((Path::Segment(*interface), hop));
             }
             for (path, hop) in paths {

@@ -109,7 +109,7 @@ impl Running {
         used.try_for_each(|index| self.attachments.mark_used(&mut self.program.kernel, netlink, index))?;
         let mut handed_over = inputs.handed_over();
         let has_tcp = handed_over.any(|(service, _)| service.names.socket.protocol == Protocol::Tcp);
-        let probes_firewall = !probed.is_empty() && !inputs.cluster.ignores_firewall;
+        let probes_firewall = !probed.is_empty();
         self.attachments.set_egress(
             &mut self.program.kernel,
             &self.program.routes.netlink,

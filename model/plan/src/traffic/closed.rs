@@ -57,7 +57,7 @@ pub struct ClosedSession {
     /// The node's incarnation. The data plane does not know it, so the node adds it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incarnation: Option<Incarnation>,
-    /// The port that the client dialled; 0 from a node before 0.5.
+    /// The port that the client dialled.
     #[serde(default, skip_serializing_if = "is_default")]
     pub port: u16,
     /// The node's address toward the endpoint; `None` without an endpoint, and with DirectReturn.

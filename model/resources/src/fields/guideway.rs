@@ -1,7 +1,6 @@
 //! Fields of Guideway's own kinds, other than Backends and traffic policies.
 
 use super::{Row, applies, noted, warns};
-use crate::level;
 
 pub(super) const BAN: &[Row] = &[
     applies("", "cidrs until closeSessions"),
@@ -11,7 +10,7 @@ pub(super) const BAN: &[Row] = &[
 pub(super) const DRAIN: &[Row] = &[
     applies("target.endpoint", "ip port"),
     applies("target.backend", "namespace name"),
-    applies("target.server", "namespace name").since(level::SERVERS),
+    applies("target.server", "namespace name"),
     applies("target.node", "name"),
     warns(
         "",

@@ -4,7 +4,6 @@
 use serde_json::Value;
 
 use super::{Found, Modes, REQUIRED, Row, Transport, select, setting};
-use crate::level;
 
 const ALL: Modes = Modes::All;
 const PROXY_FOR_TCP: Modes = Modes::Proxy(Transport::Tcp);
@@ -34,7 +33,7 @@ pub(super) const BACKEND: &[Row] = &[
     setting("endpoints[].port", ALL, "none"),
     setting("endpoints[].weight", ALL, "1"),
     setting("endpoints[].zone", ALL, "none").warns(|_| true, "has no effect, because every node balances over every endpoint"),
-    setting("endpoints[].server", ALL, "its hostname, or else its IP address").since(level::SERVERS),
+    setting("endpoints[].server", ALL, "its hostname, or else its IP address"),
     setting("endpoints[].backup", ALL, "false"),
     setting("endpoints[].healthCheck", ALL, "none"),
     setting("endpoints[].healthCheck.port", ALL, "the check's").warns(|found| active(found).is_null(), NO_ACTIVE_CHECK),
@@ -86,8 +85,8 @@ pub(super) const HEALTH_CHECK: &[Row] = &[
     setting("active.healthyThreshold", ALL, "2"),
     setting("active.overrides.port", ALL, "the endpoint's"),
     setting("active.overrides.ip", ALL, "the endpoint's"),
-    setting("active.secretRef.name", ALL, REQUIRED).since(level::SAFE_CHECKS),
-    setting("active.role", ALL, "Primary for a single writer that no quorum elects, and otherwise Any").since(level::SAFE_CHECKS),
+    setting("active.secretRef.name", ALL, REQUIRED),
+    setting("active.role", ALL, "Primary for a single writer that no quorum elects, and otherwise Any"),
     setting("active.http.path", ALL, "/"),
     setting("active.http.method", ALL, "GET"),
     setting("active.http.hostname", ALL, "the probed address"),
@@ -159,7 +158,7 @@ pub(super) const HEALTH_CHECK: &[Row] = &[
 
 #[rustfmt::skip]
 pub(super) const CLIENT_TRAFFIC_POLICY: &[Row] = &[
-    setting("inherit", ALL, "true").since(level::INHERITANCE),
+    setting("inherit", ALL, "true"),
     setting("timeout.tcp.idleTimeout", ALL, "1h").noted(BY_PROTOCOL),
     setting("timeout.tcp.userTimeout", PROXY_FOR_TCP, "the kernel's").noted(BY_PROTOCOL),
     setting("timeout.tls.handshakeTimeout", FIRST_BYTES, "15s").noted(BY_PROTOCOL),
@@ -170,7 +169,7 @@ pub(super) const CLIENT_TRAFFIC_POLICY: &[Row] = &[
     setting("client.ipv4PrefixLength", ALL, "32"),
     setting("client.ipv6PrefixLength", ALL, "64"),
     setting("refusalAction", ALL, "Reset"),
-    setting("redirectToHTTPS", ALL, "false").since(level::REDIRECTS),
+    setting("redirectToHTTPS", ALL, "false"),
     setting("connection.connectionLimit.value", ALL, "unlimited"),
     setting("connection.connectionLimit.perClient", ALL, "unlimited"),
     setting("connection.connectionLimit.perRoute", ALL, "unlimited"),
@@ -225,7 +224,7 @@ pub(super) const CLIENT_TRAFFIC_POLICY: &[Row] = &[
 
 #[rustfmt::skip]
 pub(super) const BACKEND_TRAFFIC_POLICY: &[Row] = &[
-    setting("inherit", ALL, "true").since(level::INHERITANCE),
+    setting("inherit", ALL, "true"),
     setting("timeout", ALL, "none").warns(|found| targets_only(found, "UDPRoute"), "has no effect on a UDPRoute"),
     setting("timeout.tcp.connectTimeout", ALL, "data.connect_timeout"),
     setting("timeout.tcp.retryTimeout", REPLIES_OF_TCP, "not at all"),

@@ -24,18 +24,6 @@ pub fn unfiltered_routes(state: &State, plan: &Plan) -> BTreeSet<RouteName> {
         .collect()
 }
 
-/// The routes in mode Auto that are forwarded, or may begin to be, on a listener without an ACL.
-pub(crate) fn auto_routes_without_acl(state: &State, plan: &Plan) -> BTreeSet<ObjectKey> {
-    let is_auto = |entry: &Entry| matches!(entry, Entry::Endpoint { upstream, .. } if upstream.settings.forwarding == ForwardingMode::Auto);
-    let listeners = without_acl(plan).filter(|listener| match &listener.service {
-        ListenerService::Opaque(opaque) => opaque.route.iter().any(|route| route.pool.entries.iter().any(is_auto)),
-        ListenerService::Tls(_) => false,
-    });
-    (listeners.filter(|listener| is_forwarded_from_start(state, listener)))
-        .filter_map(forwardable_route)
-        .collect()
-}
-
 fn without_acl(plan: &Plan) -> impl Iterator<Item = &Listener> {
     let listeners = plan.listeners.iter().map(|listener| &**listener);
     listeners.filter(|listener| match &listener.service {

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use guideway_resources::inheritance::{HEALTH_CHECK, RULE_WIDE, TrafficPolicy, fields_of};
-use guideway_resources::kind::Kind;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::AnyRoute;
 use guideway_status::backend_ref::{Referent, resolve};
@@ -129,18 +128,4 @@ fn sources<P: TrafficPolicy>(precedence: &Precedence<'_, P>) -> Settings {
         }
     }
     settings
-}
-
-/// The keys of all objects that have subjects.
-pub(crate) fn subject_owners(state: &State) -> impl Iterator<Item = ObjectKey> {
-    let kinds = [
-        Kind::Gateway,
-        Kind::ListenerSet,
-        Kind::TcpRoute,
-        Kind::UdpRoute,
-        Kind::TlsRoute,
-    ];
-    kinds
-        .into_iter()
-        .flat_map(|kind| state.list(kind, None, None).map(Object::key))
 }

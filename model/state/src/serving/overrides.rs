@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use guideway_resources::kind::Kind;
-use guideway_resources::level;
 use guideway_resources::name::Name;
 use guideway_resources::object::{ObjectKey, spec_equal};
 use imbl::ordmap::DiffItem;
@@ -35,10 +34,7 @@ pub(super) fn between(before: &State, after: &State, routes: &BTreeSet<ObjectKey
             }
         }
     }
-    found
-        .iter()
-        .map(|(one, subjects)| sentence(after, one, subjects))
-        .collect()
+    found.iter().map(|(one, subjects)| sentence(one, subjects)).collect()
 }
 
 /// The Gateways and ListenerSets whose listeners may have other policies.
@@ -68,7 +64,7 @@ fn has_changed(before: &State, after: &State, key: &ObjectKey, setting: &str) ->
     versions.is_some_and(|(old, new)| !spec_equal(old, new) && values_of(old, setting) != values_of(new, setting))
 }
 
-fn sentence(state: &State, (setting, loser, winner): &Override, subjects: &[Subject]) -> String {
+fn sentence((setting, loser, winner): &Override, subjects: &[Subject]) -> String {
     let place = match subjects {
         [only] => only.to_string(),
         [first, others @ ..] => format!("{first} and {} more", others.len()),
@@ -76,9 +72,6 @@ fn sentence(state: &State, (setting, loser, winner): &Override, subjects: &[Subj
     };
     let cause = match winner {
         Some(winner) if winner.kind != Kind::Backend => format!("{winner} overrides it"),
-        _ if state.level() < level::INHERITANCE => {
-            "another policy applies alone until `guideway cluster finalize` lets policies add up".to_owned()
-        }
         _ => "a more specific policy has spec.inherit: false, or a setting that cannot be combined with it".to_owned(),
     };
     format!("spec.{setting} of {loser} is not in force on {place}: {cause}")

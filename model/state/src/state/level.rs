@@ -37,13 +37,6 @@ impl State {
         object
     }
 
-    /// A copy whose objects are judged by the rules of another level. Their status is not derived again.
-    pub(crate) fn with_level(&self, level: u32) -> State {
-        let mut copy = self.clone();
-        copy.level = level;
-        copy
-    }
-
     /// Checks that a command may enter the log at the current level.
     ///
     /// The leader calls this before it appends. A refusal by `apply` would come too late: an older binary stops at a

@@ -62,7 +62,7 @@ impl AllSessions<'_> {
             .filter(|pid| *pid != std::process::id());
         let results = Vec::from_iter(others.map(|pid| {
             let channel = match self.ask(pid, &Request::List) {
-                // It has just exited, or it runs 0.5.0.
+                // It has just exited.
                 Err(error) if control::is_stopped(&error) => return Ok(()),
                 channel => channel?,
             };

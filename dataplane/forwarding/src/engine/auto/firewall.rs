@@ -69,7 +69,7 @@ impl Firewall {
     pub(in crate::engine) fn update(&mut self, routes: &mut Routes, inputs: &Inputs, is_standing_by: bool) {
         let mut before = std::mem::take(&mut self.judges);
         for service in inputs.behind_firewall() {
-            let is_inherited = is_standing_by || inputs.cluster.ignores_firewall || inputs.is_standby(service.address);
+            let is_inherited = is_standing_by || inputs.is_standby(service.address);
             for interface in client_interfaces(routes, inputs, service.address) {
                 let target = (service.names.socket, interface);
                 let judge = match is_inherited {
@@ -87,7 +87,7 @@ impl Firewall {
     }
 
     pub(in crate::engine) fn permission(&self, inputs: &Inputs, service: &Service) -> Permission {
-        if !service.follows_firewall || inputs.cluster.ignores_firewall {
+        if !service.follows_firewall {
             return Permission::Granted;
         }
         let remedy = "give the route an ACL, as with `guideway expose --allow`";
@@ -108,7 +108,7 @@ impl Firewall {
     /// Takes the results of the round under way. Once that is over, begins the next.
     pub(in crate::engine) fn probe(&mut self, program: &mut Program, attachments: &Attachments, inputs: &Inputs) {
         self.receive(program);
-        if !self.pending.is_empty() || inputs.cluster.ignores_firewall {
+        if !self.pending.is_empty() {
             return;
         }
         let now = now();
@@ -282,9 +282,6 @@ impl Inputs {
 
     /// Whether a listener without a proxy must refuse its clients, because its firewall does not allow forwarding.
     pub(in crate::engine) fn is_firewalled(&self, service: &Service) -> bool {
-        service.follows_firewall
-            && !service.is_auto
-            && !self.cluster.ignores_firewall
-            && !self.auto.nat.contains(&service.auto_key())
+        service.follows_firewall && !service.is_auto && !self.auto.nat.contains(&service.auto_key())
     }
 }

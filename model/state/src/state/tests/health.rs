@@ -568,27 +568,3 @@ fn probes_that_make_the_server_work_are_rarer_and_all_are_patient() {
         assert_eq!((check.interval_ms, check.timeout_ms), interval_and_timeout, "{active}");
     }
 }
-
-#[test]
-fn finalizing_names_the_new_defaults_with_the_fields_that_prevent_them() {
-    use guideway_resources::level;
-    let mut world = World::at_level(level::PREVIOUS);
-    world.create(gateway("g", json!([tcp("pg", 5432)])));
-    world.create(checked(2, json!({"active": {"type": "HTTP"}})));
-    world.create(route(
-        "r",
-        "g",
-        json!([{"group": "guideway.dev", "kind": "Backend", "name": "b"}]),
-    ));
-    let changes = |world: &World| crate::level_changes::level_changes(&world.state, level::CURRENT);
-    assert_eq!(
-        changes(&world)[0].remedy,
-        "set panicThreshold: 1 and active.interval: 500ms and active.timeout: 500ms in its healthCheck: edit the output of \
-         `guideway export`, and pass that to `guideway apply -f`"
-    );
-    world.replace(checked(
-        2,
-        json!({"active": {"type": "HTTP", "interval": "500ms", "timeout": "500ms"}, "panicThreshold": 1}),
-    ));
-    assert_eq!(changes(&world), []);
-}

@@ -6,7 +6,6 @@ use serde_json::{Value, json};
 
 use crate::command::Command;
 use crate::fixture::{World, backend, gateway, key, listener_set, refused, replacement, route, tcp};
-use crate::level_changes::level_changes;
 use crate::outcome::Refusal;
 use crate::problems::{self, Severity};
 use crate::serving::settings_of;
@@ -84,35 +83,6 @@ fn a_setting_comes_from_the_most_specific_policy_that_sets_it() {
 }
 
 #[test]
-fn finalizing_names_the_settings_that_come_into_force() {
-    let mut world = service(level::PREVIOUS);
-    world.create(policy("acl", "Gateway", acl()));
-    world.create(policy("header", "Backend", json!({"proxyProtocol": {"version": "V2"}})));
-    assert_eq!(level_changes(&world.state, level::CURRENT), []);
-
-    world.create(policy("limit", "Gateway/sql", limit()));
-    world.create(policy(
-        "idle",
-        "TCPRoute",
-        json!({"timeout": {"tcp": {"idleTimeout": "8h"}}}),
-    ));
-    assert_eq!(in_force(&world, Kind::TcpRoute), ["timeout.tcp.idleTimeout=idle"]);
-    let changes = level_changes(&world.state, level::CURRENT).into_iter();
-    assert_eq!(
-        Vec::from_iter(changes.map(|one| format!("{}: {}", one.object, one.change))),
-        [
-            "listener sql of Gateway default/db: policies add up, so it gets spec.authorization from ClientTrafficPolicy default/acl",
-            "TCPRoute default/db to Backend default/db: policies add up, so it gets spec.proxyProtocol from BackendTrafficPolicy default/header"
-        ]
-    );
-    world.apply(Command::Finalize { level: level::CURRENT });
-    assert_eq!(
-        in_force(&world, Kind::TcpRoute),
-        ["proxyProtocol=header", "timeout.tcp.idleTimeout=idle"]
-    );
-}
-
-#[test]
 fn a_second_value_for_one_target_is_refused_but_a_setting_can_move() {
     let mut world = service(level::CURRENT);
     world.create(policy("first", "Gateway", acl()));
@@ -136,7 +106,7 @@ fn a_second_value_for_one_target_is_refused_but_a_setting_can_move() {
 
 #[test]
 fn a_conflict_that_was_not_refused_is_an_error() {
-    let mut world = service(level::PREVIOUS);
+    let mut world = service(level::INHERITANCE - 1);
     world.create(policy("older", "Gateway", acl()));
     world.create(policy("limit", "Gateway", limit()));
     world.create(policy("newer", "Gateway", acl()));

@@ -323,20 +323,20 @@ fn corrupt_snapshot_is_rejected() {
     let text = String::from_utf8(whole[0].clone()).expect("JSON");
     for (from, to, expected) in [
         (
-            "\"version\":8",
-            "\"version\":9,\"more\":true",
-            "version 9, this binary reads up to version 8",
+            "\"version\":9",
+            "\"version\":10,\"more\":true",
+            "version 10, this binary reads up to version 9",
         ),
-        ("\"version\":8", "\"version\":2", "version 2, which no release wrote"),
+        ("\"version\":9", "\"version\":2", "version 2, which no release wrote"),
         (
-            "\"level\":11",
             "\"level\":12",
-            "level 12, this binary supports levels 6 to 11",
+            "\"level\":13",
+            "level 13, this binary supports levels 6 to 12",
         ),
         (
-            "\"level\":11",
+            "\"level\":12",
             "\"level\":5",
-            "level 5, this binary supports levels 6 to 11",
+            "level 5, this binary supports levels 6 to 12",
         ),
     ] {
         let mut records = whole.clone();

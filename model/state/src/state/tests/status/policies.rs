@@ -146,7 +146,7 @@ fn targets_of_a_backend_policy() {
 fn older_policy_wins_conflict() {
     let kind = Kind::ClientTrafficPolicy;
     // The newest level refuses to write such a conflict.
-    let mut world = World::at_level(level::PREVIOUS);
+    let mut world = World::at_level(level::INHERITANCE - 1);
     world.create(gateway("g", json!([tcp("pg", 1)])));
     let whole = || json!([target(GATEWAY_API, "Gateway", "g", None)]);
     world.create(client("z-older", whole()));
