@@ -9,9 +9,15 @@ export async function violations(page: Page): Promise<string[]> {
   // Text that pulses has no stable contrast.
   await page.emulateMedia({ reducedMotion: "reduce" });
   return page.evaluate(async () => {
-    const results = await (window as unknown as { axe: typeof axe }).axe.run({ resultTypes: ["violations"], preload: false, elementRef: true });
+    const results = await (window as unknown as { axe: typeof axe }).axe.run({
+      resultTypes: ["violations"],
+      preload: false,
+      elementRef: true,
+    });
     // A live table can remove a row while axe-core examines it.
-    return results.violations.flatMap(({ id, nodes }) => nodes.filter(({ element }) => element?.isConnected).map(({ html }) => `${id}: ${html.slice(0, 120)}`));
+    return results.violations.flatMap(({ id, nodes }) =>
+      nodes.filter(({ element }) => element?.isConnected).map(({ html }) => `${id}: ${html.slice(0, 120)}`),
+    );
   });
 }
 

@@ -31,10 +31,28 @@ async function service(namespace: string) {
   const port = await freePort(host);
   const kubectl = (...args: string[]) => demo.kubectl([...args, "-n", namespace]);
   kubectl("create", "namespace", namespace);
-  demo.guideway(["expose", "app", "-n", namespace, "--port", `${port}`, "--to", `${host}:${portOf(server)}`, "--check", "none", "--no-wait"]);
+  demo.guideway([
+    "expose",
+    "app",
+    "-n",
+    namespace,
+    "--port",
+    `${port}`,
+    "--to",
+    `${host}:${portOf(server)}`,
+    "--check",
+    "none",
+    "--no-wait",
+  ]);
   const fetch = (client?: string) => fetchTcp(host, port, client);
   await expect.poll(fetch).toBe("hello");
-  return { server, port, fetch, kubectl, spec: (kind: string) => JSON.parse(kubectl("get", kind, "app", "-o", "jsonpath={.spec}")) as object };
+  return {
+    server,
+    port,
+    fetch,
+    kubectl,
+    spec: (kind: string) => JSON.parse(kubectl("get", kind, "app", "-o", "jsonpath={.spec}")) as object,
+  };
 }
 
 async function enter(page: Page, namespace: string, place: string): Promise<void> {
@@ -58,7 +76,12 @@ async function submit(page: Page, name = "Save"): Promise<void> {
 test("a dead route has no green badge, and Flow leads to its failed sessions", async ({ page }) => {
   const { server, port, fetch, kubectl } = await service("dead");
   server.close();
-  await expect.poll(() => fetch().then(() => kubectl("get", "trafficstats", "route:app:tcp", "-o", "jsonpath={.status.problems}")), { intervals: [100] }).not.toBe("");
+  await expect
+    .poll(
+      () => fetch().then(() => kubectl("get", "trafficstats", "route:app:tcp", "-o", "jsonpath={.status.problems}")),
+      { intervals: [100] },
+    )
+    .not.toBe("");
   await enter(page, "dead", "gateways");
   const gateway = page.getByRole("region", { name: "Gateway dead/app" });
   await expect(gateway.locator("header").getByText(/^(down|degraded)$/)).toBeVisible();
@@ -75,9 +98,14 @@ test("a dead route has no green badge, and Flow leads to its failed sessions", a
   const route = page.getByRole("listitem", { name: "Route dead/app" });
   await expect(route).toContainText(/(down|degraded).*0 active.*error/);
   await inspect(page, "dead-flow");
-  for (const link of [route.getByRole("link", { name: "error" }), page.getByRole("link", { name: `${host}:${port}` })]) {
+  for (const link of [
+    route.getByRole("link", { name: "error" }),
+    page.getByRole("link", { name: `${host}:${port}` }),
+  ]) {
     await link.click();
-    await expect(page.getByRole("table", { name: "Closed sessions" }).locator("tbody tr").first()).toContainText(/connect_failed.*dead\/app/);
+    await expect(page.getByRole("table", { name: "Closed sessions" }).locator("tbody tr").first()).toContainText(
+      /connect_failed.*dead\/app/,
+    );
     await page.goBack();
   }
   await page.getByRole("combobox", { name: "Namespace" }).selectOption("");
@@ -95,9 +123,16 @@ test("a problem links to the page with its details instead of naming a command",
   demo.kubectl(["create", "namespace", "unhealthy"]);
   demo.guideway(["expose", "app", "-n", "unhealthy", "--port", `${await freePort(host)}`, "--to", endpoint]);
   server.close();
-  await expect.poll(() => demo.kubectl(["get", "trafficstats", "route:app:tcp", "-n", "unhealthy", "-o", "jsonpath={.status.problems}"])).toContain("EndpointsDown");
+  await expect
+    .poll(() =>
+      demo.kubectl(["get", "trafficstats", "route:app:tcp", "-n", "unhealthy", "-o", "jsonpath={.status.problems}"]),
+    )
+    .toContain("EndpointsDown");
   await enter(page, "unhealthy", "");
-  const problem = page.getByRole("list", { name: "Problems" }).getByRole("listitem").filter({ hasText: "EndpointsDown" });
+  const problem = page
+    .getByRole("list", { name: "Problems" })
+    .getByRole("listitem")
+    .filter({ hasText: "EndpointsDown" });
   await expect(problem).not.toContainText("guideway ");
   await inspect(page, "problem-links");
   await problem.getByRole("link", { name: "the Health page" }).click();
@@ -105,11 +140,19 @@ test("a problem links to the page with its details instead of naming a command",
   expect(await page.evaluate(sidewaysScrolling), "a long reason widens the table").toEqual([]);
 
   // No test has an IPv6 client.
-  const ban = { apiVersion: "guideway.dev/v1alpha1", kind: "Ban", metadata: { name: "all-ipv6" }, spec: { cidrs: ["::/0"] } };
+  const ban = {
+    apiVersion: "guideway.dev/v1alpha1",
+    kind: "Ban",
+    metadata: { name: "all-ipv6" },
+    spec: { cidrs: ["::/0"] },
+  };
   demo.kubectl(["create", "-f", "-"], JSON.stringify(ban));
   await page.getByRole("combobox", { name: "Namespace" }).selectOption("");
   await open(page, "");
-  const banned = page.getByRole("list", { name: "Problems" }).getByRole("listitem").filter({ hasText: "AllClientsBanned" });
+  const banned = page
+    .getByRole("list", { name: "Problems" })
+    .getByRole("listitem")
+    .filter({ hasText: "AllClientsBanned" });
   await expect(banned).not.toContainText("guideway ");
   await banned.getByRole("link", { name: "the Bans page" }).click();
   await expect(page.getByRole("table", { name: "Banned clients" })).toContainText("::/0");
@@ -140,7 +183,10 @@ test("the ACL and limit forms edit one policy, which takes effect", async ({ pag
   await page.getByLabel("Unit of the client rate").selectOption("Minute");
   await submit(page);
   await expect(page.getByRole("row", { name: "guarded/app" })).toContainText("connections: 600");
-  expect(spec("clienttrafficpolicy")).toMatchObject({ authorization: { defaultAction: "Allow" }, connection: { rateLimit: { client: { unit: "Minute" } } } });
+  expect(spec("clienttrafficpolicy")).toMatchObject({
+    authorization: { defaultAction: "Allow" },
+    connection: { rateLimit: { client: { unit: "Minute" } } },
+  });
   await button(page, "Limits…").click();
   await page.getByLabel("Rate per client").fill("");
   await submit(page);
@@ -194,7 +240,9 @@ test("a deletion shows its losses, and its countdown survives a reload", async (
 
 test("an edit that removes a port with traffic stays on the front page until it is kept", async ({ page }) => {
   const { port, kubectl } = await service("moved");
-  await expect.poll(() => Number(kubectl("get", "trafficstats", "route:app:tcp", "-o", "jsonpath={.status.total.sessions}"))).toBeGreaterThan(0);
+  await expect
+    .poll(() => Number(kubectl("get", "trafficstats", "route:app:tcp", "-o", "jsonpath={.status.total.sessions}")))
+    .toBeGreaterThan(0);
   await enter(page, "moved", "apply?kind=Gateway&name=app&namespace=moved");
   const editor = page.getByLabel("Manifests, as YAML");
   await expect(editor).toHaveValue(/kind: Gateway/);
@@ -216,10 +264,15 @@ test("another client's change is counted down, and its automatic rollback is rep
   let seconds = 2;
   await expect(async () => {
     seconds *= 2;
-    const spec = { confirmWithin: `${seconds}s`, objects: [{ apiVersion: "v1", kind: "ConfigMap", metadata: { name: `trial-${seconds}` } }] };
+    const spec = {
+      confirmWithin: `${seconds}s`,
+      objects: [{ apiVersion: "v1", kind: "ConfigMap", metadata: { name: `trial-${seconds}` } }],
+    };
     const changeSet = { apiVersion: "guideway.dev/v1alpha1", kind: "ChangeSet", metadata: { name: "trial" }, spec };
     demo.kubectl(["create", "--validate=false", "-n", "default", "-f", "-"], JSON.stringify(changeSet));
-    await expect(banners(page)).toContainText(`ConfigMap default/trial-${seconds} created`, { timeout: seconds * 1000 });
+    await expect(banners(page)).toContainText(`ConfigMap default/trial-${seconds} created`, {
+      timeout: seconds * 1000,
+    });
   }).toPass();
   await expect(banners(page)).toContainText("was not confirmed in time, and the cluster rolled it back");
   await expect(page.getByRole("timer")).toHaveCount(0);

@@ -17,7 +17,12 @@ test.afterAll(async () => {
 const value = () => demo.kubectl(["get", "configmap", "settings", "-n", "default", "-o", "jsonpath={.data.mode}"]);
 
 function set(mode: string): void {
-  const manifest = { apiVersion: "v1", kind: "ConfigMap", metadata: { name: "settings", namespace: "default" }, data: { mode } };
+  const manifest = {
+    apiVersion: "v1",
+    kind: "ConfigMap",
+    metadata: { name: "settings", namespace: "default" },
+    data: { mode },
+  };
   demo.kubectl(["apply", "--server-side", "-f", "-"], JSON.stringify(manifest));
 }
 
@@ -28,7 +33,10 @@ test("a change is shown as a diff, undone and restored", async ({ page }) => {
   await signIn(page, demo);
   await page.getByRole("link", { name: "Activity" }).click();
   await page.getByRole("link", { name: "History" }).click();
-  const row = page.getByRole("row").filter({ hasText: "ConfigMap default/settings configured" }).filter({ hasNotText: "rollback" });
+  const row = page
+    .getByRole("row")
+    .filter({ hasText: "ConfigMap default/settings configured" })
+    .filter({ hasNotText: "rollback" });
   await expect(row).toContainText("admin");
   expect(await page.evaluate(faint), "contrast of WCAG AA").toEqual([]);
   await page.screenshot({ path: "test-results/pages/history.png" });

@@ -5,7 +5,10 @@ import { faint } from "./readable";
 
 test("the list of problems names the node and the verifier's verdict", async ({ page }) => {
   await signIn(page, { dashboard: process.env.GUIDEWAY_DASHBOARD ?? "", token: process.env.GUIDEWAY_TOKEN ?? "" });
-  const alert = page.getByRole("list", { name: "Problems" }).getByRole("listitem").filter({ hasText: "ProgramNotLoaded · Node" });
+  const alert = page
+    .getByRole("list", { name: "Problems" })
+    .getByRole("listitem")
+    .filter({ hasText: "ProgramNotLoaded · Node" });
   await expect(alert).toHaveText(/^ProgramNotLoaded · Node box-3 · error since .*unknown#9999/);
   expect(await page.evaluate(faint), "contrast of WCAG AA").toEqual([]);
   await page.screenshot({ path: "test-results/pages/host-problem.png", fullPage: true });

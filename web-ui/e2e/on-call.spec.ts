@@ -7,7 +7,11 @@ test.use({ ignoreHTTPSErrors: false });
 const given = (name: string): string => process.env[`GUIDEWAY_${name}`] ?? "";
 
 async function shots(page: Page, name: string): Promise<void> {
-  for (const [variant, colorScheme, width] of [["phone", "light", 390], ["dark", "dark", 1280], ["light", "light", 1280]] as const) {
+  for (const [variant, colorScheme, width] of [
+    ["phone", "light", 390],
+    ["dark", "dark", 1280],
+    ["light", "light", 1280],
+  ] as const) {
     await page.emulateMedia({ colorScheme });
     await page.setViewportSize({ width, height: 1000 });
     await page.screenshot({ path: `test-results/pages/on-call-${name}-${variant}.png`, fullPage: true });
@@ -50,7 +54,9 @@ test("an operator follows a client from the database's log through a power cut",
 
   await follow("Services");
   await follow("default/postgres");
-  await expect(page.getByRole("img", { name: "Throughput", exact: true }).locator(".u-legend")).toContainText(/from clients:?\s*\d+ B\/s/);
+  await expect(page.getByRole("img", { name: "Throughput", exact: true }).locator(".u-legend")).toContainText(
+    /from clients:?\s*\d+ B\/s/,
+  );
   await shots(page, "service");
   await page.getByRole("button", { name: "Add a server to postgres" }).click();
   await page.getByLabel("Address and port").fill("192.0.2.4:5433");
@@ -66,12 +72,16 @@ test("an operator follows a client from the database's log through a power cut",
   await expect(page.getByRole("heading", { level: 1, name: "Sessions" })).toBeVisible();
   await page.goto(session);
   await page.reload();
-  await expect(page.getByRole("table", { name: "Closed sessions" })).toContainText(new RegExp(`killed.*${given("LOGGED")}.*192.0.2.4:5432`));
+  await expect(page.getByRole("table", { name: "Closed sessions" })).toContainText(
+    new RegExp(`killed.*${given("LOGGED")}.*192.0.2.4:5432`),
+  );
   await shots(page, "ended");
 
   await follow("Cluster");
   await page.getByRole("button", { name: "Move 192.0.2.100" }).click();
   await page.getByLabel("New owner").selectOption(given("OWNER"));
   await page.getByRole("button", { name: "Move the address" }).click();
-  await expect(page.getByRole("table", { name: "Floating addresses" }).locator('[data-label="Owner"]')).toHaveText(new RegExp(`^${given("OWNER")}`));
+  await expect(page.getByRole("table", { name: "Floating addresses" }).locator('[data-label="Owner"]')).toHaveText(
+    new RegExp(`^${given("OWNER")}`),
+  );
 });

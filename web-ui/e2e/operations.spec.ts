@@ -44,7 +44,8 @@ async function inspect(page: Page, name: string): Promise<void> {
 }
 
 /** An administrator's token may read Secrets; this one may not. */
-const viewerToken = (...flags: string[]) => /gwt_\S+/.exec(demo.guideway(["token", "create", "viewer", "--role", "view", ...flags]))?.[0];
+const viewerToken = (...flags: string[]) =>
+  /gwt_\S+/.exec(demo.guideway(["token", "create", "viewer", "--role", "view", ...flags]))?.[0];
 
 test("a failing route comes first, and its error count opens the failed sessions", async ({ page }) => {
   const port = await freePort(host);
@@ -53,7 +54,10 @@ test("a failing route comes first, and its error count opens the failed sessions
   for (let turn = 0; turn < 3; turn += 1) expect(await fetchTcp(host, port)).toBe("");
   await signIn(page, demo);
   await page.getByRole("combobox", { name: "Namespace" }).selectOption("default");
-  await expect(page.getByRole("table", { name: "Services" }).locator("tbody tr").first()).toHaveAttribute("data-route", "default/refusing");
+  await expect(page.getByRole("table", { name: "Services" }).locator("tbody tr").first()).toHaveAttribute(
+    "data-route",
+    "default/refusing",
+  );
   await expect(page.locator(".stat.bad", { hasText: "Problems" })).toBeVisible();
   await page.getByRole("combobox", { name: "Namespace" }).selectOption("");
   await expect(page.getByRole("table", { name: "Services" }).getByText("shop/").first()).toBeVisible();
@@ -107,7 +111,8 @@ test("the charts have history at the first load, also for a tenant", async ({ pa
 test("the statistics table sorts in both directions", async ({ page }) => {
   await signIn(page, demo);
   await open(page, "statistics?search=shop/");
-  const routes = () => page.locator("tr.route").evaluateAll((rows) => rows.map((row) => row.getAttribute("data-route") ?? ""));
+  const routes = () =>
+    page.locator("tr.route").evaluateAll((rows) => rows.map((row) => row.getAttribute("data-route") ?? ""));
   const heading = page.getByRole("columnheader", { name: "Name" });
   await heading.getByRole("button").click();
   await expect(heading).toHaveAttribute("aria-sort", "ascending");
@@ -165,10 +170,17 @@ async function expectSameAsCommand(page: Page, fields: Record<string, string>, o
   type Stored = { kind: string; metadata: { name: string; generation?: number }; spec: object };
   const nameOf = ({ kind, metadata }: Stored) => `${kind} ${metadata.name}`;
   const kinds = "backends.guideway.dev,gateways,tcproutes,udproutes,tlsroutes,backendtrafficpolicies";
-  const stored = () => (JSON.parse(demo.kubectl(["get", kinds, "-n", "default", "-l", `guideway.dev/expose=${fields.Name}`, "-o", "json"])) as { items: Stored[] }).items;
+  const stored = () =>
+    (
+      JSON.parse(
+        demo.kubectl(["get", kinds, "-n", "default", "-l", `guideway.dev/expose=${fields.Name}`, "-o", "json"]),
+      ) as { items: Stored[] }
+    ).items;
   const written = stored();
   expect(written.map(nameOf)).toEqual(objects);
-  const wanted = parseAllDocuments(demo.guideway([...command, "--dry-run"])).map((document) => document.toJS() as Stored);
+  const wanted = parseAllDocuments(demo.guideway([...command, "--dry-run"])).map(
+    (document) => document.toJS() as Stored,
+  );
   expect(written).toMatchObject(wanted);
   // The command takes the objects over without a conflict, and has nothing to change.
   demo.guideway([...command, "--no-wait"]);
@@ -176,14 +188,29 @@ async function expectSameAsCommand(page: Page, fields: Record<string, string>, o
 }
 
 for (const [name, fields, more] of [
-  ["same-tcp", { "Health check": "HTTP", Path: "/healthz", Affinity: "ClientIP", "Affinity group": "vpn", "Idle timeout": "10m" }, ["TCPRoute", "BackendTrafficPolicy"]],
+  [
+    "same-tcp",
+    { "Health check": "HTTP", Path: "/healthz", Affinity: "ClientIP", "Affinity group": "vpn", "Idle timeout": "10m" },
+    ["TCPRoute", "BackendTrafficPolicy"],
+  ],
   ["same-udp", { Protocol: "UDP" }, ["UDPRoute"]],
   ["same-tls", { Protocol: "TLS", "Server names": "*.a.example B.example", "Health check": "TLS" }, ["TLSRoute"]],
 ] as const) {
   test(`the form and guideway expose create the same objects: ${name}`, async ({ page }) => {
-    const all = { Name: name, Port: `${await freePort(host)}`, Endpoints: `${host}:${portOf(await greeter(host))}`, Standby: `${host}:${portOf(await greeter(host))}`, Addresses: host, ...fields };
+    const all = {
+      Name: name,
+      Port: `${await freePort(host)}`,
+      Endpoints: `${host}:${portOf(await greeter(host))}`,
+      Standby: `${host}:${portOf(await greeter(host))}`,
+      Addresses: host,
+      ...fields,
+    };
     await signIn(page, demo);
-    await expectSameAsCommand(page, all, ["Backend", "Gateway", ...more].map((kind) => `${kind} ${name}`));
+    await expectSameAsCommand(
+      page,
+      all,
+      ["Backend", "Gateway", ...more].map((kind) => `${kind} ${name}`),
+    );
     demo.guideway(["delete", "all", "-l", `guideway.dev/expose=${name}`]);
   });
 }
@@ -193,8 +220,18 @@ test("the form exposes several ports, and an update keeps the settings that it o
   // The servers get the listeners' ports, so they need an address that is not a node's.
   const fields = { Name: "ipsec", Protocol: "UDP", Endpoints: host.replace(/\d+$/, "200"), Addresses: host };
   await signIn(page, demo);
-  const objects = ["Backend ipsec", "Gateway ipsec", "UDPRoute ipsec", `UDPRoute ipsec-${second}`, "BackendTrafficPolicy ipsec"];
-  await expectSameAsCommand(page, { ...fields, Port: `${first}, ${second}`, Affinity: "ClientIP", "Idle timeout": "5m" }, objects);
+  const objects = [
+    "Backend ipsec",
+    "Gateway ipsec",
+    "UDPRoute ipsec",
+    `UDPRoute ipsec-${second}`,
+    "BackendTrafficPolicy ipsec",
+  ];
+  await expectSameAsCommand(
+    page,
+    { ...fields, Port: `${first}, ${second}`, Affinity: "ClientIP", "Idle timeout": "5m" },
+    objects,
+  );
   await expectSameAsCommand(page, { Name: "ipsec", Standby: host.replace(/\d+$/, "201") }, objects);
   await expectSameAsCommand(page, { Name: "ipsec", Port: `${first}` }, objects.toSpliced(3, 1));
   const policy = () => demo.kubectl(["get", "backendtrafficpolicy", "ipsec", "-o", "jsonpath={.spec}"]);
@@ -214,7 +251,12 @@ test("the form exposes several ports, and an update keeps the settings that it o
 
 test("a policy is listed with its target and settings, and deleted", async ({ page }) => {
   const targetRefs = [{ group: "gateway.networking.k8s.io", kind: "Gateway", name: "demo" }];
-  apply({ apiVersion: "guideway.dev/v1alpha1", kind: "ClientTrafficPolicy", metadata: { name: "limited", namespace: "default" }, spec: { targetRefs, connection: { connectionLimit: { value: 20_000 } } } });
+  apply({
+    apiVersion: "guideway.dev/v1alpha1",
+    kind: "ClientTrafficPolicy",
+    metadata: { name: "limited", namespace: "default" },
+    spec: { targetRefs, connection: { connectionLimit: { value: 20_000 } } },
+  });
   await signIn(page, demo);
   await page.getByRole("link", { name: "Services", exact: true }).click();
   await page.getByRole("link", { name: "Policies" }).click();
@@ -230,28 +272,83 @@ test("a viewer sees when certificates expire, without access to Secrets", async 
   const [certificate, key] = [info.outputPath("tls.crt"), info.outputPath("tls.key")];
   for (const [name, days] of Object.entries({ later: "400", soon: "10" })) {
     const subject = ["-subj", `/CN=${name}`, "-addext", `subjectAltName=DNS:${name}.example.com`];
-    execFileSync("openssl", ["req", "-x509", "-nodes", "-newkey", "rsa:2048", "-days", days, ...subject, "-keyout", key, "-out", certificate], { stdio: "pipe" });
+    execFileSync(
+      "openssl",
+      ["req", "-x509", "-nodes", "-newkey", "rsa:2048", "-days", days, ...subject, "-keyout", key, "-out", certificate],
+      { stdio: "pipe" },
+    );
     const stringData = { "tls.crt": readFileSync(certificate, "utf8"), "tls.key": readFileSync(key, "utf8") };
-    apply({ apiVersion: "v1", kind: "Secret", type: "kubernetes.io/tls", metadata: { name, namespace: "default" }, stringData });
+    apply({
+      apiVersion: "v1",
+      kind: "Secret",
+      type: "kubernetes.io/tls",
+      metadata: { name, namespace: "default" },
+      stringData,
+    });
   }
-  apply({ apiVersion: "v1", kind: "Secret", metadata: { name: "password", namespace: "default" }, stringData: { password: "x" } });
-  const listeners = [{ name: "tls", protocol: "TLS", port: await freePort(host), tls: { mode: "Terminate", certificateRefs: [{ name: "soon" }] } }];
-  apply({ apiVersion: "gateway.networking.k8s.io/v1", kind: "Gateway", metadata: { name: "secure", namespace: "default" }, spec: { gatewayClassName: "guideway", listeners } });
-  expect(demo.kubectl(["get", "certificates", "-n", "default", "--chunk-size=1", "-o", "jsonpath={.items[*].metadata.name}"])).toBe("later soon");
+  apply({
+    apiVersion: "v1",
+    kind: "Secret",
+    metadata: { name: "password", namespace: "default" },
+    stringData: { password: "x" },
+  });
+  const listeners = [
+    {
+      name: "tls",
+      protocol: "TLS",
+      port: await freePort(host),
+      tls: { mode: "Terminate", certificateRefs: [{ name: "soon" }] },
+    },
+  ];
+  apply({
+    apiVersion: "gateway.networking.k8s.io/v1",
+    kind: "Gateway",
+    metadata: { name: "secure", namespace: "default" },
+    spec: { gatewayClassName: "guideway", listeners },
+  });
+  expect(
+    demo.kubectl([
+      "get",
+      "certificates",
+      "-n",
+      "default",
+      "--chunk-size=1",
+      "-o",
+      "jsonpath={.items[*].metadata.name}",
+    ]),
+  ).toBe("later soon");
   expect(demo.kubectl(["get", "certificate", "soon", "-n", "default"])).toContain("soon.example.com");
 
   await signIn(page, demo, viewerToken());
   await page.getByRole("link", { name: "Services", exact: true }).click();
   await page.getByRole("link", { name: "Certificates" }).click();
   const rows = page.getByRole("table", { name: "Certificates" }).locator("tbody tr", { hasText: "default/" });
-  await expect(rows).toHaveText([/default\/soon.*expiring.*in (9|10) d.*soon\.example\.com.*default\/secure, listener tls/, /default\/later.*valid.*nothing/]);
+  await expect(rows).toHaveText([
+    /default\/soon.*expiring.*in (9|10) d.*soon\.example\.com.*default\/secure, listener tls/,
+    /default\/later.*valid.*nothing/,
+  ]);
   expect(await page.evaluate(async () => (await fetch("/api/v1/namespaces/default/secrets/soon")).status)).toBe(403);
   await inspect(page, "certificates");
 
   const otherKey = demo.kubectl(["get", "secret", "later", "-n", "default", "-o", "jsonpath={.data.tls\\.key}"]);
-  demo.kubectl(["patch", "secret", "soon", "-n", "default", "--type", "merge", "-p", JSON.stringify({ data: { "tls.key": otherKey } })]);
+  demo.kubectl([
+    "patch",
+    "secret",
+    "soon",
+    "-n",
+    "default",
+    "--type",
+    "merge",
+    "-p",
+    JSON.stringify({ data: { "tls.key": otherKey } }),
+  ]);
   await open(page, "gateways");
-  await expect(page.getByRole("region", { name: "Gateway default/secure" }).locator(".badge.warn", { hasText: "not UpToDate" }).first()).toBeVisible();
+  await expect(
+    page
+      .getByRole("region", { name: "Gateway default/secure" })
+      .locator(".badge.warn", { hasText: "not UpToDate" })
+      .first(),
+  ).toBeVisible();
 });
 
 test("labels of the flow diagram do not overlap at any width", async ({ page }) => {
@@ -268,7 +365,17 @@ test("labels of the flow diagram do not overlap at any width", async ({ page }) 
 test("no table of the other pages scrolls sideways on a phone", async ({ page }) => {
   await signIn(page, demo);
   await page.setViewportSize(PHONE);
-  for (const place of ["routes", "services/shop/web", "cluster", "sessions", "sessions?group=client", "tables", "health", "history", "audit"]) {
+  for (const place of [
+    "routes",
+    "services/shop/web",
+    "cluster",
+    "sessions",
+    "sessions?group=client",
+    "tables",
+    "health",
+    "history",
+    "audit",
+  ]) {
     // A reload, so that the rows are not those of the previous page.
     await open(page, place);
     await page.reload();

@@ -17,16 +17,30 @@ test.afterAll(async () => {
   await demo?.stop();
 });
 
-const cells = (table: Locator, address: string) => table.getByRole("row").filter({ hasText: address }).getByRole("cell");
+const cells = (table: Locator, address: string) =>
+  table.getByRole("row").filter({ hasText: address }).getByRole("cell");
 
 test("a route is rebalanced, with its connections before and after", async ({ page }) => {
   const host = demo.nodes[0]?.address ?? "";
   const [first, second, port] = await Promise.all([holder(host), holder(host), freePort(host)]);
-  const expose = (...endpoints: string[]) => demo.guideway(["expose", "pool", "--port", `${port}`, "--check", "none", ...endpoints.flatMap((address) => ["--to", address])]);
+  const expose = (...endpoints: string[]) =>
+    demo.guideway([
+      "expose",
+      "pool",
+      "--port",
+      `${port}`,
+      "--check",
+      "none",
+      ...endpoints.flatMap((address) => ["--to", address]),
+    ]);
   const clients = new AbortController();
   const connect = () => {
     if (clients.signal.aborted) return;
-    createConnection({ host, port }).on("error", () => undefined).on("close", connect).resume().unref();
+    createConnection({ host, port })
+      .on("error", () => undefined)
+      .on("close", connect)
+      .resume()
+      .unref();
   };
   try {
     expose(first.address);

@@ -5,7 +5,8 @@ import { type Locator, type Page, expect, test } from "@playwright/test";
 import { binary, fromDist, signIn } from "./demo";
 
 const given = (name: string): string => process.env[`GUIDEWAY_${name}`] ?? "";
-const guideway = (line: string, input = "") => execFileSync(binary, line.split(" "), { encoding: "utf8", input, stdio: "pipe" });
+const guideway = (line: string, input = "") =>
+  execFileSync(binary, line.split(" "), { encoding: "utf8", input, stdio: "pipe" });
 const [first = "", second = "", spare = ""] = given("SERVERS").split(" ");
 const BANNED = "203.0.113.0/24";
 
@@ -25,17 +26,24 @@ let client: Socket | undefined;
 
 /** Undoes whatever a control has done. */
 function restore(): void {
-  for (const name of guideway("get drains,bans,rebalances -A -o name").split("\n").filter(Boolean)) guideway(`delete ${name} -n shop`);
+  for (const name of guideway("get drains,bans,rebalances -A -o name").split("\n").filter(Boolean))
+    guideway(`delete ${name} -n shop`);
   guideway(`ban ${BANNED}`);
   guideway("apply -f - --prune -n shop --force-conflicts --wait", configuration);
   // The last revision is then one that every writer may undo.
   for (const seconds of [7, 5]) guideway(`expose web -n shop --check-interval ${seconds}s --no-wait`);
-  if (!client || client.destroyed) client = createConnection({ host: given("ADDRESS"), port: 80 }).on("error", () => undefined).resume().unref();
+  if (!client || client.destroyed)
+    client = createConnection({ host: given("ADDRESS"), port: 80 })
+      .on("error", () => undefined)
+      .resume()
+      .unref();
 }
 
 test.beforeAll(() => {
   guideway("apply -f -", "{apiVersion: v1, kind: Namespace, metadata: {name: shop}}");
-  guideway(`expose web -n shop --address ${given("ADDRESS")} --port 80 --to web-1=${first} --to web-2=${second} --allow any`);
+  guideway(
+    `expose web -n shop --address ${given("ADDRESS")} --port 80 --to web-1=${first} --to web-2=${second} --allow any`,
+  );
   guideway(`expose other --address ${given("ADDRESS")} --port 81 --to ${second} --allow any`);
   configuration = guideway("export -n shop");
 });
@@ -50,7 +58,10 @@ async function fillIn(place: Locator): Promise<void> {
     const field = place.getByLabel(label, { exact: true });
     if (await field.count()) await field.fill(text);
   }
-  for (const [label, value] of [["Default action", "Allow"], ["Mode", "Proxy"]] as const) {
+  for (const [label, value] of [
+    ["Default action", "Allow"],
+    ["Mode", "Proxy"],
+  ] as const) {
     const field = place.getByLabel(label, { exact: true });
     if (await field.count()) await field.selectOption(value);
   }
@@ -86,10 +97,14 @@ async function useControls(page: Page, open: () => Promise<void>, used: Set<stri
   for (;;) {
     await expectNoError(page, place);
     await fillIn(main);
-    const labels = await main.locator("button:enabled:visible").evaluateAll((all) => all.map((one) => one.getAttribute("aria-label") ?? one.textContent));
+    const labels = await main
+      .locator("button:enabled:visible")
+      .evaluateAll((all) => all.map((one) => one.getAttribute("aria-label") ?? one.textContent));
     // The rows of a table have the same controls.
     const kindOf = (label: string) => label.replace(/(shop|default)\/\S+|\S*\d\S*/g, "").trim();
-    const index = labels.findIndex((label) => !pressed.has(kindOf(label)) && !used.has(kindOf(label)) && !label.startsWith("Copy"));
+    const index = labels.findIndex(
+      (label) => !pressed.has(kindOf(label)) && !used.has(kindOf(label)) && !label.startsWith("Copy"),
+    );
     if (index < 0) return;
     const kind = kindOf(labels[index] ?? "");
     pressed.add(kind);
@@ -107,12 +122,29 @@ async function useControls(page: Page, open: () => Promise<void>, used: Set<stri
 
 async function visitAll(page: Page): Promise<string[]> {
   const used = new Set<string>();
-  const links = (name: string) => page.getByRole("navigation", { name }).getByRole("link").evaluateAll((all) => all.map((one) => one.getAttribute("href") ?? ""));
+  const links = (name: string) =>
+    page
+      .getByRole("navigation", { name })
+      .getByRole("link")
+      .evaluateAll((all) => all.map((one) => one.getAttribute("href") ?? ""));
   const show = async (hash: string) => {
     await page.goto(`${given("DASHBOARD")}${hash}`);
     await expect(page.getByRole("heading", { level: 1 })).toBeVisible();
     // The controls appear with the answers about the user's rights.
-    await expect.poll(() => page.evaluate(() => performance.now() - Math.max(...performance.getEntriesByType("resource").filter(({ name }) => /selfsubject/.test(name)).map(({ startTime }) => startTime)))).toBeGreaterThan(300);
+    await expect
+      .poll(() =>
+        page.evaluate(
+          () =>
+            performance.now() -
+            Math.max(
+              ...performance
+                .getEntriesByType("resource")
+                .filter(({ name }) => /selfsubject/.test(name))
+                .map(({ startTime }) => startTime),
+            ),
+        ),
+      )
+      .toBeGreaterThan(300);
   };
   for (const section of await links("Sections")) {
     await show(section);
@@ -130,10 +162,25 @@ async function visitAll(page: Page): Promise<string[]> {
 }
 
 const ROLES = [
-  { name: "tenant", flags: "--role admin -n shop", offered: ["Drain", "Delete service web", "Undo last change", "Close matching…"], namespaces: ["shop"] },
+  {
+    name: "tenant",
+    flags: "--role admin -n shop",
+    offered: ["Drain", "Delete service web", "Undo last change", "Close matching…"],
+    namespaces: ["shop"],
+  },
   { name: "viewer", flags: "--role view", offered: ["Diff of revision"], namespaces: ["shop", ""] },
-  { name: "operator", flags: "--role operator", offered: ["Drain", "Close matching…", "Lift the ban of"], namespaces: ["shop", ""] },
-  { name: "administrator", flags: "--role cluster-admin", offered: ["Drain", "Add a canary…", "Restore revision", "Remove a server from web"], namespaces: ["shop", ""] },
+  {
+    name: "operator",
+    flags: "--role operator",
+    offered: ["Drain", "Close matching…", "Lift the ban of"],
+    namespaces: ["shop", ""],
+  },
+  {
+    name: "administrator",
+    flags: "--role cluster-admin",
+    offered: ["Drain", "Add a canary…", "Restore revision", "Remove a server from web"],
+    namespaces: ["shop", ""],
+  },
 ];
 
 for (const { name, flags, offered, namespaces } of ROLES) {

@@ -22,7 +22,8 @@ test.beforeEach(({ page }) => fromDist(page));
 const follow = (page: Page, name: string) => page.getByRole("link", { name, exact: true }).click();
 const press = (page: Page, name: string) => page.getByRole("button", { name, exact: true }).click();
 const server = async (greeting: string) => `${host}:${portOf(await greeter(host, greeting))}`;
-const endpointRow = (page: Page, endpoint: string) => page.getByRole("table", { name: "Endpoints" }).getByRole("row", { name: endpoint });
+const endpointRow = (page: Page, endpoint: string) =>
+  page.getByRole("table", { name: "Endpoints" }).getByRole("row", { name: endpoint });
 
 async function submit(page: Page, name: string): Promise<void> {
   await page.getByRole("dialog").getByRole("button", { name, exact: true }).click();
@@ -51,7 +52,8 @@ test("add a service, run a canary and maintain a server", async ({ page }) => {
   await signIn(page, demo);
   const port = await addService(page, "store", [old]);
   await expect.poll(() => greetings(port)).toEqual(["v1"]);
-  for (const box of [`Address ${host}:${port}`, `Node ${demo.nodes[0]?.name}`, `Endpoint ${old}`]) await expect(page.getByRole("listitem", { name: box })).toBeVisible();
+  for (const box of [`Address ${host}:${port}`, `Node ${demo.nodes[0]?.name}`, `Endpoint ${old}`])
+    await expect(page.getByRole("listitem", { name: box })).toBeVisible();
 
   await test.step("run a canary", async () => {
     await press(page, "Add a canary…");
@@ -100,13 +102,20 @@ test("find the busiest client, ban it and lift the ban", async ({ page }) => {
   await signIn(page, demo);
   const port = await addService(page, "chat", [endpoint.address]);
   await expect(page.getByText("default/chat exposed. The change is in effect")).toBeVisible();
-  const [bystander, ...sockets] = await Promise.all([quiet, busy, busy, busy].map((client) => hold(host, port, client)));
+  const [bystander, ...sockets] = await Promise.all(
+    [quiet, busy, busy, busy].map((client) => hold(host, port, client)),
+  );
   // The client with more bytes has fewer sessions.
   bystander?.write("x".repeat(100_000));
 
   await follow(page, "Sessions");
   await press(page, "client");
-  await expect(page.getByRole("table", { name: "Session groups" }).locator("tbody td:nth-child(-n+2)")).toHaveText([busy, "3", quiet, "1"]);
+  await expect(page.getByRole("table", { name: "Session groups" }).locator("tbody td:nth-child(-n+2)")).toHaveText([
+    busy,
+    "3",
+    quiet,
+    "1",
+  ]);
   await press(page, "listener");
   await expect(page.getByRole("table", { name: "Session groups" })).toContainText(`${host}:${port}`);
 
@@ -133,7 +142,9 @@ test("an operator switches the writer over, and is offered no change of the conf
   const port = await freePort(host);
   const endpoints = { a: await server("a"), b: await server("b") };
   demo.guideway(["expose", "db", "--port", `${port}`, "--to", endpoints.a, "--to", endpoints.b, "--single-writer"]);
-  await expect.poll(() => demo.kubectl(["get", "backend", "db", "-o", "jsonpath={.status.writer.eligible[*]}"]).split(" ")).toHaveLength(2);
+  await expect
+    .poll(() => demo.kubectl(["get", "backend", "db", "-o", "jsonpath={.status.writer.eligible[*]}"]).split(" "))
+    .toHaveLength(2);
   const next = (await fetchTcp(host, port)) === "a" ? "b" : "a";
   await signIn(page, demo, /gwt_\S+/.exec(demo.guideway(["token", "create", "on-call", "--role", "operator"]))?.[0]);
   await follow(page, "Services");

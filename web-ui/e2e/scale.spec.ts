@@ -32,10 +32,36 @@ function service(name: string, port: number, endpoint: string): object[] {
   const metadata = { name, namespace: "default" };
   const apiVersion = "gateway.networking.k8s.io/v1";
   return [
-    { apiVersion: "guideway.dev/v1alpha1", kind: "Backend", metadata, spec: { endpoints: [{ ip, port: Number(endpointPort) }], healthCheck: { active: { type: "TCP", interval: "60s" } } } },
-    { apiVersion, kind: "Gateway", metadata, spec: { gatewayClassName: "guideway", listeners: [{ name: "tcp", protocol: "TCP", port }] } },
-    { apiVersion: "guideway.dev/v1alpha1", kind: "BackendTrafficPolicy", metadata, spec: { targetRefs: [{ group: "gateway.networking.k8s.io", kind: "TCPRoute", name }], timeout: { tcp: { idleTimeout: "2h" } } } },
-    { apiVersion, kind: "TCPRoute", metadata, spec: { parentRefs: [{ name }], rules: [{ backendRefs: [{ group: "guideway.dev", kind: "Backend", name }] }] } },
+    {
+      apiVersion: "guideway.dev/v1alpha1",
+      kind: "Backend",
+      metadata,
+      spec: {
+        endpoints: [{ ip, port: Number(endpointPort) }],
+        healthCheck: { active: { type: "TCP", interval: "60s" } },
+      },
+    },
+    {
+      apiVersion,
+      kind: "Gateway",
+      metadata,
+      spec: { gatewayClassName: "guideway", listeners: [{ name: "tcp", protocol: "TCP", port }] },
+    },
+    {
+      apiVersion: "guideway.dev/v1alpha1",
+      kind: "BackendTrafficPolicy",
+      metadata,
+      spec: {
+        targetRefs: [{ group: "gateway.networking.k8s.io", kind: "TCPRoute", name }],
+        timeout: { tcp: { idleTimeout: "2h" } },
+      },
+    },
+    {
+      apiVersion,
+      kind: "TCPRoute",
+      metadata,
+      spec: { parentRefs: [{ name }], rules: [{ backendRefs: [{ group: "guideway.dev", kind: "Backend", name }] }] },
+    },
   ];
 }
 
@@ -58,7 +84,9 @@ const open = (page: Page, place: string) => page.goto(`${demo.dashboard}#/${plac
 
 async function expectBounded(page: Page, name: string): Promise<void> {
   await page.screenshot({ path: `test-results/pages/scale-${name}.png` });
-  expect.soft(await page.evaluate(() => document.documentElement.scrollHeight), `height of ${name}`).toBeLessThan(MAX_HEIGHT_PX);
+  expect
+    .soft(await page.evaluate(() => document.documentElement.scrollHeight), `height of ${name}`)
+    .toBeLessThan(MAX_HEIGHT_PX);
 }
 
 /** Checks that the list `what` has a second page with other `items`. */
@@ -75,7 +103,15 @@ async function expectPages(within: Locator, what: string, items: Locator, total 
 async function checkRouteLists(page: Page): Promise<void> {
   const main = page.locator("main");
   const names = main.getByText(/^(TCPRoute )?default\/app-\d+$/);
-  const lists = { services: "services", gateways: "Gateways", health: "endpoints", tables: "tables", statistics: "routes", flow: "routes and listeners", policies: "backendtrafficpolicies" };
+  const lists = {
+    services: "services",
+    gateways: "Gateways",
+    health: "endpoints",
+    tables: "tables",
+    statistics: "routes",
+    flow: "routes and listeners",
+    policies: "backendtrafficpolicies",
+  };
   for (const [place, what] of Object.entries(lists)) {
     await open(page, place);
     await expectPages(main, what, names, /20\d/);
@@ -108,7 +144,13 @@ async function checkSessionLists(page: Page): Promise<void> {
   await expect(page.getByTestId("total")).toHaveText("5,000 active sessions");
   expect(await page.locator(".sessions .session").count()).toBeLessThan(100);
   expect(await page.evaluate(sidewaysScrolling)).toEqual([]);
-  const clipped = await page.locator(".sessions .line > *").evaluateAll((cells) => cells.filter((cell) => cell.scrollWidth > cell.clientWidth && cell.matches(".num, .head *")).map((cell) => cell.textContent));
+  const clipped = await page
+    .locator(".sessions .line > *")
+    .evaluateAll((cells) =>
+      cells
+        .filter((cell) => cell.scrollWidth > cell.clientWidth && cell.matches(".num, .head *"))
+        .map((cell) => cell.textContent),
+    );
   expect(clipped, "headings and numbers that are cut off").toEqual([]);
   await expectBounded(page, "sessions");
   // This table loads its next page when it is scrolled to the end. The heading is row 1.
@@ -164,8 +206,20 @@ async function checkActivityLists(page: Page): Promise<void> {
 
 /** Without its Backend, each route has a problem of its own. */
 async function checkProblemList(page: Page): Promise<void> {
-  const deletions = Array.from({ length: ROUTES }, (_, index) => ({ apiVersion: "guideway.dev/v1alpha1", kind: "Backend", metadata: { name: `app-${index + 1}` } }));
-  demo.kubectl(["create", "--validate=false", "-n", "default", "-f", "-"], JSON.stringify({ apiVersion: "guideway.dev/v1alpha1", kind: "ChangeSet", metadata: { name: "scale" }, spec: { deletions } }));
+  const deletions = Array.from({ length: ROUTES }, (_, index) => ({
+    apiVersion: "guideway.dev/v1alpha1",
+    kind: "Backend",
+    metadata: { name: `app-${index + 1}` },
+  }));
+  demo.kubectl(
+    ["create", "--validate=false", "-n", "default", "-f", "-"],
+    JSON.stringify({
+      apiVersion: "guideway.dev/v1alpha1",
+      kind: "ChangeSet",
+      metadata: { name: "scale" },
+      spec: { deletions },
+    }),
+  );
   await open(page, "");
   const problems = page.getByRole("list", { name: "Problems" }).getByRole("listitem");
   await expectPages(page.locator("main"), "problems", problems, /\d{3}/);
@@ -176,7 +230,11 @@ async function checkProblemList(page: Page): Promise<void> {
 
 async function checkPreview(page: Page): Promise<void> {
   await open(page, "apply");
-  const manifests = Array.from({ length: 12 }, (_, index) => ({ apiVersion: "v1", kind: "ConfigMap", metadata: { name: `note-${index + 1}` } }));
+  const manifests = Array.from({ length: 12 }, (_, index) => ({
+    apiVersion: "v1",
+    kind: "ConfigMap",
+    metadata: { name: `note-${index + 1}` },
+  }));
   await page.getByLabel("Manifests, as YAML").fill(yamlOf(manifests));
   const names = page.locator("main strong").filter({ hasText: /^ConfigMap/ });
   await expectPages(page.locator("main"), "objects", names, /12/);
@@ -190,5 +248,6 @@ test("200 routes and 5,000 sessions", async ({ page }) => {
   await signIn(page, demo);
   await expect(page.locator("main").getByText(`all ${ROUTES + 1} services`)).toBeVisible();
   await expectBounded(page, "overview");
-  for (const check of [checkRouteLists, checkSessionLists, checkActivityLists, checkPreview, checkProblemList]) await test.step(check.name, () => check(page));
+  for (const check of [checkRouteLists, checkSessionLists, checkActivityLists, checkPreview, checkProblemList])
+    await test.step(check.name, () => check(page));
 });

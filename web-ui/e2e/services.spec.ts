@@ -34,14 +34,19 @@ test("a promoted canary outlasts the form, and one that is down is red", async (
   const [old, next, port] = [await server("v1"), await server("v2"), await freePort(host)];
   guideway(`expose store --port ${port} --to ${old}`);
   await show(page, "services/default/store");
-  for (const [name, endpoint] of [["broken", `${host}:${await freePort(host)}`], ["v2", next]] as const) {
+  for (const [name, endpoint] of [
+    ["broken", `${host}:${await freePort(host)}`],
+    ["v2", next],
+  ] as const) {
     await press(page, "Add a canary…");
     await page.getByLabel("Name of its Backend").fill(name);
     await page.getByLabel("Endpoints of the new version").fill(endpoint);
     await page.keyboard.press("Enter");
     await expect(page.getByRole("dialog")).toBeHidden();
   }
-  await expect(page.getByRole("table", { name: "Endpoints" }).getByRole("row", { name: "broken" })).toContainText("down");
+  await expect(page.getByRole("table", { name: "Endpoints" }).getByRole("row", { name: "broken" })).toContainText(
+    "down",
+  );
   await press(page, "Weights of default/store");
   for (const name of ["store", "v2"]) await page.getByLabel(`Weight of ${name}`, { exact: true }).fill("0");
   await expect(page.getByTestId("blast")).toContainText("this change stops traffic");
@@ -50,7 +55,9 @@ test("a promoted canary outlasts the form, and one that is down is red", async (
   await page.getByLabel("Weight of v2").fill("1");
   await page.getByLabel("Weight of broken").fill("0");
   await submit(page, "Save weights");
-  await expect(page.getByRole("table", { name: "Endpoints" }).getByRole("row", { name: old })).toContainText("weight 0");
+  await expect(page.getByRole("table", { name: "Endpoints" }).getByRole("row", { name: old })).toContainText(
+    "weight 0",
+  );
   await expect(page.getByLabel(`Endpoint ${old}`, { exact: true })).toContainText("weight 0");
   await shot(page, "promoted");
   await press(page, "Health check of default/store");
@@ -76,7 +83,13 @@ test("the form makes a redirect, a terminated site and a PROXY header", async ({
   await page.getByLabel("Redirect to HTTPS").selectOption("yes");
   await press(page, "Expose");
   await expect(page.getByRole("heading", { level: 1, name: "Gateways" })).toBeVisible();
-  await expect.poll(async () => (await page.request.get(`http://${host}:${port}/a?b`, { maxRedirects: 0 }).catch(() => undefined))?.headers().location).toBe(`https://${host}/a?b`);
+  await expect
+    .poll(
+      async () =>
+        (await page.request.get(`http://${host}:${port}/a?b`, { maxRedirects: 0 }).catch(() => undefined))?.headers()
+          .location,
+    )
+    .toBe(`https://${host}/a?b`);
 
   await show(page, "expose");
   await page.getByLabel("Name", { exact: true }).fill("site");
@@ -101,7 +114,10 @@ test("a service from manifests has its own ACL, and is deleted with what it leav
 {apiVersion: guideway.dev/v1alpha1, kind: Backend, metadata: {name: ${name}}, spec: {endpoints: [{ip: ${host}, port: ${endpoint}}]}}
 `;
   const listeners = `[{name: one, protocol: TCP, port: ${one}}, {name: two, protocol: TCP, port: ${two}}]`;
-  guideway("apply --wait -f -", `{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: pair}, spec: {gatewayClassName: guideway, listeners: ${listeners}}}\n${route("one")}${route("two")}`);
+  guideway(
+    "apply --wait -f -",
+    `{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: pair}, spec: {gatewayClassName: guideway, listeners: ${listeners}}}\n${route("one")}${route("two")}`,
+  );
   await show(page, "services/default/two");
   await press(page, "ACL of default/pair");
   await expect(page.getByLabel("Applies to")).toHaveValue("Gateway default/pair/two");
@@ -113,7 +129,9 @@ test("a service from manifests has its own ACL, and is deleted with what it leav
   await expect(page.getByRole("link", { name: "by an ACL, a ban or a limit" })).toBeVisible();
 
   await press(page, "Delete TCPRoute two");
-  await expect(page.getByRole("dialog")).toContainText("Gateway default/pair stays for other routes, and keeps its ports open");
+  await expect(page.getByRole("dialog")).toContainText(
+    "Gateway default/pair stays for other routes, and keeps its ports open",
+  );
   await submit(page, "Delete");
   await show(page, "services/default/one");
   await press(page, "Delete TCPRoute one");
@@ -125,7 +143,9 @@ test("a service from manifests has its own ACL, and is deleted with what it leav
 
 test("checks are shown as they are, and a server is removed", async ({ page }) => {
   const [kept, removed] = [await server("a"), await server("b")];
-  guideway(`expose secure --port ${await freePort(host)} --to ${kept} --to old=${removed} --check https:/ready --no-wait`);
+  guideway(
+    `expose secure --port ${await freePort(host)} --to ${kept} --to old=${removed} --check https:/ready --no-wait`,
+  );
   guideway(`expose quiet --udp --port ${await freePort(host)} --to ${host}:9`);
   await show(page, "services/default/secure");
   await press(page, "Health check of default/secure");
@@ -155,7 +175,10 @@ test("sessions are filtered, banned and closed in all namespaces", async ({ page
   await expect(page.getByTestId("total")).toHaveText("1 active session");
   await expect(page.locator(".sessions .session")).toContainText("0 B/s");
 
-  guideway("apply -f -", "{apiVersion: guideway.dev/v1alpha1, kind: Ban, metadata: {name: range}, spec: {cidrs: [127.22.0.0/24], closeSessions: false}}");
+  guideway(
+    "apply -f -",
+    "{apiVersion: guideway.dev/v1alpha1, kind: Ban, metadata: {name: range}, spec: {cidrs: [127.22.0.0/24], closeSessions: false}}",
+  );
   await page.getByRole("link", { name: /^127\.22/ }).click();
   await expect(page.getByTestId("steps")).toContainText("a Ban covers 127.22.0.9");
   await show(page, "bans?search=127.22.0.9");
@@ -174,8 +197,18 @@ test("sessions are filtered, banned and closed in all namespaces", async ({ page
 
 test("Apply YAML takes every kind, and goes on after an undo", async ({ page }) => {
   const editor = page.getByLabel("Manifests, as YAML");
-  const service = { apiVersion: "guideway.dev/v1alpha1", kind: "ExposedService", metadata: { name: "listed" }, spec: { ports: [await freePort(host)], endpoints: [await server("listed")] } };
-  const quota = { apiVersion: "v1", kind: "ResourceQuota", metadata: { name: "most" }, spec: { hard: { "guideway.dev/objects": "5000" } } };
+  const service = {
+    apiVersion: "guideway.dev/v1alpha1",
+    kind: "ExposedService",
+    metadata: { name: "listed" },
+    spec: { ports: [await freePort(host)], endpoints: [await server("listed")] },
+  };
+  const quota = {
+    apiVersion: "v1",
+    kind: "ResourceQuota",
+    metadata: { name: "most" },
+    spec: { hard: { "guideway.dev/objects": "5000" } },
+  };
   await show(page, "apply");
   await editor.fill(JSON.stringify({ apiVersion: "v1", kind: "List", items: [quota, service] }));
   await press(page, "Apply 4 objects");
@@ -194,7 +227,9 @@ test("Apply YAML takes every kind, and goes on after an undo", async ({ page }) 
   await page.reload();
   await expect(page.getByText("changed", { exact: true })).toBeVisible();
 
-  await editor.fill(`{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: second}, spec: {gatewayClassName: guideway, listeners: [{name: taken, protocol: TCP, port: ${service.spec.ports[0]}}]}}`);
+  await editor.fill(
+    `{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: second}, spec: {gatewayClassName: guideway, listeners: [{name: taken, protocol: TCP, port: ${service.spec.ports[0]}}]}}`,
+  );
   await expect(page.getByTestId("blast")).toContainText("Gateway default/second would not work");
   await editor.fill("{apiVersion: v1, kind: ConfigMap, metadata: {name: typo}, date: {}}");
   await expect(page.getByText("Dry run failed.")).toBeVisible();

@@ -16,14 +16,20 @@ const tokenOf = (user: string): string => demo.guideway(["token", "create", user
 const editor = (page: Page) => page.getByLabel("Manifests, as YAML");
 
 function revoke(user: string): void {
-  demo.guideway(["token", "revoke", demo.kubectl(["get", "apitokens", "-o", `jsonpath={.items[?(@.spec.user=="${user}")].metadata.name}`])]);
+  demo.guideway([
+    "token",
+    "revoke",
+    demo.kubectl(["get", "apitokens", "-o", `jsonpath={.items[?(@.spec.user=="${user}")].metadata.name}`]),
+  ]);
 }
 
 const endings: Record<string, (page: Page, user: string) => Promise<void>> = {
   "its token is revoked": async (page, user) => {
     revoke(user);
     await expect(page.getByRole("alert")).toContainText("Your sign-in has expired or was revoked");
-    expect(await page.evaluate(() => JSON.stringify([sessionStorage, localStorage]))).not.toMatch(new RegExp(`hunter2|${user}`));
+    expect(await page.evaluate(() => JSON.stringify([sessionStorage, localStorage]))).not.toMatch(
+      new RegExp(`hunter2|${user}`),
+    );
     await signIn(page, demo);
   },
   "it ends while the tab shows another site": async (page, user) => {

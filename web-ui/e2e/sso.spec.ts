@@ -28,7 +28,10 @@ test.beforeAll(async () => {
   directory = mkdtempSync(join(tmpdir(), "guideway-sso-"));
   demo = await startDemo({ traffic: false });
   api = new URL(demo.dashboard).origin;
-  idp = await startIdp(directory, demo.nodes.map((node) => `${node.api}/ui/`));
+  idp = await startIdp(
+    directory,
+    demo.nodes.map((node) => `${node.api}/ui/`),
+  );
   demo.kubectl(["create", "secret", "generic", "sso", "-n", "default", `--from-literal=clientSecret=${CLIENT_SECRET}`]);
   demo.kubectl(["create", "clusterrolebinding", "operators", "--clusterrole=operator", "--group=corp:operators"]);
 });
@@ -49,8 +52,20 @@ test.afterAll(async () => {
 
 function manifest(changes: object): string {
   const clients = { clientID: "dashboard", clientSecretRef: { namespace: "default", name: "sso" }, cliClientID: "cli" };
-  const spec = { issuerURL: idp.issuer, certificateAuthority: idp.authority, displayName: "Example Corp", scopes: SCOPES, ...clients, ...changes };
-  return JSON.stringify({ apiVersion: "guideway.dev/v1alpha1", kind: "OIDCProvider", metadata: { name: "corp" }, spec });
+  const spec = {
+    issuerURL: idp.issuer,
+    certificateAuthority: idp.authority,
+    displayName: "Example Corp",
+    scopes: SCOPES,
+    ...clients,
+    ...changes,
+  };
+  return JSON.stringify({
+    apiVersion: "guideway.dev/v1alpha1",
+    kind: "OIDCProvider",
+    metadata: { name: "corp" },
+    spec,
+  });
 }
 
 /** Writes the OIDCProvider through the node that the tests use, and reads it back so that this node has applied it. */
@@ -93,21 +108,33 @@ async function status(request: APIRequestContext, headers: Record<string, string
 
 /** Waits until, for each list of texts, an audit record has all of them. */
 async function audited(...wanted: string[][]): Promise<void> {
-  const records = () => (JSON.parse(demo.kubectl(["get", "auditrecords", "-o", "json"])) as { items: object[] }).items.map((item) => JSON.stringify(item));
-  const missing = (found: string[]) => wanted.filter((texts) => !found.some((record) => texts.every((part) => record.includes(part))));
+  const records = () =>
+    (JSON.parse(demo.kubectl(["get", "auditrecords", "-o", "json"])) as { items: object[] }).items.map((item) =>
+      JSON.stringify(item),
+    );
+  const missing = (found: string[]) =>
+    wanted.filter((texts) => !found.some((record) => texts.every((part) => record.includes(part))));
   await expect.poll(() => missing(records())).toEqual([]);
 }
 
-const sessions = () => demo.kubectl(["get", "apitokens", "-l", "guideway.dev/oidc-provider=corp", "-o", "name"]).split("\n").filter(Boolean);
+const sessions = () =>
+  demo.kubectl(["get", "apitokens", "-l", "guideway.dev/oidc-provider=corp", "-o", "name"]).split("\n").filter(Boolean);
 
-const run = (command: string, args: string[]) => promisify(execFile)(command, args, { env: { ...process.env, XDG_CONFIG_HOME: directory, KUBECONFIG: join(directory, "guideway/kubeconfig") } });
+const run = (command: string, args: string[]) =>
+  promisify(execFile)(command, args, {
+    env: { ...process.env, XDG_CONFIG_HOME: directory, KUBECONFIG: join(directory, "guideway/kubeconfig") },
+  });
 
 /** Starts `guideway login`. `instruction(n)` waits for the URL and the last word of its nth request to sign in. */
 function login(...args: string[]) {
   const done = run(binary, ["login", ...args]);
   let printed = "";
   done.child.stderr?.on("data", (piece: string) => (printed += piece));
-  const lines = () => printed.split("\n").slice(0, -1).filter((line) => line.includes("https://"));
+  const lines = () =>
+    printed
+      .split("\n")
+      .slice(0, -1)
+      .filter((line) => line.includes("https://"));
   const instruction = async (index: number) => {
     await Promise.race([expect.poll(() => lines().length).toBeGreaterThan(index), done]);
     const words = lines()[index]?.split(" ") ?? [];
@@ -152,7 +179,8 @@ test("any node redeems a code, once and only with its own transaction", async ({
   const callback = await captured;
   const other = demo.nodes.find((node) => node.api !== api)?.api ?? "";
   demo.kubectl(["--server", other, "get", "oidcproviders"]);
-  const redeem = (changes: object = {}, headers = {}) => request.post(`${other}/sign-in/oidc/callback`, { data: { ...callback, ...changes }, headers });
+  const redeem = (changes: object = {}, headers = {}) =>
+    request.post(`${other}/sign-in/oidc/callback`, { data: { ...callback, ...changes }, headers });
   const started = await request.post(`${api}/sign-in/oidc`, { data: { provider: "corp", redirectURI: `${api}/ui/` } });
   const { transaction, url } = (await started.json()) as { transaction: string; url: string };
   for (const [changes, reason] of [
@@ -194,20 +222,29 @@ test("no claim becomes a built-in identity", async ({ page, request }) => {
   await expect(page.getByText("corp:mallory@example.com", { exact: true }).first()).toBeVisible();
   expect(await status(request, await cookieOf(page))).toBe(403);
   const forged = bearer(idp.mint({ email: "admin", groups: "system:masters" }));
-  expect(await (await request.get(`${api}/sign-in`, { headers: forged })).json()).toEqual({ user: "corp:admin", groups: ["corp:system:masters", "system:authenticated"], namespaces: [] });
+  expect(await (await request.get(`${api}/sign-in`, { headers: forged })).json()).toEqual({
+    user: "corp:admin",
+    groups: ["corp:system:masters", "system:authenticated"],
+    namespaces: [],
+  });
   for (const prefix of ["", "sys", "system:", "token:"]) {
     expect(() => demo.kubectl(["apply", "-f", "-"], manifest({ groupsPrefix: prefix }))).toThrow(/spec.groupsPrefix/);
   }
-  expect(() => demo.kubectl(["apply", "-f", "-"], manifest({ issuerURL: "http://127.0.0.1:1" }))).toThrow(/spec.issuerURL/);
+  expect(() => demo.kubectl(["apply", "-f", "-"], manifest({ issuerURL: "http://127.0.0.1:1" }))).toThrow(
+    /spec.issuerURL/,
+  );
   demo.kubectl(["create", "clusterrole", "providers", "--verb=*", "--resource=oidcproviders"]);
   demo.kubectl(["create", "clusterrolebinding", "providers", "--clusterrole=providers", "--user=eve"]);
-  expect(() => demo.kubectl(["--as=eve", "apply", "-f", "-"], manifest({ displayName: "Eve" }))).toThrow(/may not impersonate/);
+  expect(() => demo.kubectl(["--as=eve", "apply", "-f", "-"], manifest({ displayName: "Eve" }))).toThrow(
+    /may not impersonate/,
+  );
 });
 
 test("bearer ID tokens are checked as kube-apiserver checks them", async ({ request }) => {
   configure({ audiences: ["kubernetes"], requiredClaims: { hd: "example.com" } });
   const mint = (claims: object = {}, header: object = {}) => idp.mint({ hd: "example.com", ...claims }, header);
-  for (const aud of ["dashboard", "cli", ["other", "kubernetes"]]) expect(await status(request, bearer(mint({ aud })))).toBe(200);
+  for (const aud of ["dashboard", "cli", ["other", "kubernetes"]])
+    expect(await status(request, bearer(mint({ aud })))).toBe(200);
   const now = Math.floor(Date.now() / 1000);
   const unsigned = (token: string) => token.slice(0, token.lastIndexOf(".") + 1);
   const rejected: [string, string][] = [
@@ -226,7 +263,9 @@ test("bearer ID tokens are checked as kube-apiserver checks them", async ({ requ
     await expect.poll(() => status(request, bearer(token)), reason).toBe(401);
   }
   await audited(...rejected.map(([, reason]) => [reason]));
-  const watch = await request.get(`${api}${ROUTES}?watch=true`, { headers: bearer(mint({ exp: Math.floor(Date.now() / 1000) + 3 })) });
+  const watch = await request.get(`${api}${ROUTES}?watch=true`, {
+    headers: bearer(mint({ exp: Math.floor(Date.now() / 1000) + 3 })),
+  });
   expect(await watch.text(), "a watch ends with its token").toContain('"code":401');
 });
 
@@ -258,7 +297,9 @@ test("a session is checked with the provider, and ends when its user is disabled
   const [cookie, before] = [await cookieOf(page), idp.refreshes];
   // The provider rotates refresh tokens, and would end the grant if two nodes used the same one.
   const everywhere = () => Promise.all(demo.nodes.map((node) => status(request, cookie, node.api)));
-  await expect.poll(async () => [await everywhere(), idp.refreshes >= before + 2], { timeout: 60_000 }).toEqual([[200, 200, 200], true]);
+  await expect
+    .poll(async () => [await everywhere(), idp.refreshes >= before + 2], { timeout: 60_000 })
+    .toEqual([[200, 200, 200], true]);
   idp.hasDisabledAccounts = true;
   await expect.poll(() => status(request, cookie), { timeout: 60_000 }).toBe(401);
   await expect(page.getByRole("alert")).toContainText("Your sign-in has expired");
@@ -283,9 +324,13 @@ test("a session outlasts a fault of the provider, but for at most an hour", asyn
   await signInAsJane(page);
   const [cookie, [session = ""]] = [await cookieOf(page), sessions()];
   idp.refusal = [503, "temporarily_unavailable"];
-  await expect.poll(async () => [await status(request, cookie), idp.refusals > 0], { timeout: 60_000 }).toEqual([200, true]);
+  await expect
+    .poll(async () => [await status(request, cookie), idp.refusals > 0], { timeout: 60_000 })
+    .toEqual([200, true]);
   const annotation = "guideway.dev/oidc-confirm-by";
-  const { metadata } = JSON.parse(demo.kubectl(["get", session, "-o", "json"])) as { metadata: { annotations: Record<string, string> } };
+  const { metadata } = JSON.parse(demo.kubectl(["get", session, "-o", "json"])) as {
+    metadata: { annotations: Record<string, string> };
+  };
   const now = Math.ceil(Date.now() / 1000);
   expect(Number(metadata.annotations[annotation])).toBeLessThanOrEqual(now + 3600);
   expect(await status(request, cookie)).toBe(200);
@@ -299,14 +344,21 @@ test("authorization parameters are added, and an empty one is left out", async (
   await signInAsJane(page);
   const { searchParams } = new URL((await authorization).url());
   expect([searchParams.get("access_type"), searchParams.get("prompt")]).toEqual(["offline", null]);
-  expect(() => configure({ authorizationParameters: { redirect_uri: "https://example.com" } })).toThrow(/spec.authorizationParameters/);
+  expect(() => configure({ authorizationParameters: { redirect_uri: "https://example.com" } })).toThrow(
+    /spec.authorizationParameters/,
+  );
 });
 
 test("a user has at most 16 sessions, and an administrator can revoke one", async ({ page }) => {
   await signInAsJane(page);
   const [oldest = ""] = sessions();
-  const { metadata, ...token } = JSON.parse(demo.kubectl(["get", oldest, "-o", "json"])) as { metadata: { labels: object; annotations: object } };
-  const items = Array.from({ length: 15 }, (_, index) => ({ ...token, metadata: { name: `copy${index}`, labels: metadata.labels, annotations: metadata.annotations } }));
+  const { metadata, ...token } = JSON.parse(demo.kubectl(["get", oldest, "-o", "json"])) as {
+    metadata: { labels: object; annotations: object };
+  };
+  const items = Array.from({ length: 15 }, (_, index) => ({
+    ...token,
+    metadata: { name: `copy${index}`, labels: metadata.labels, annotations: metadata.annotations },
+  }));
   demo.kubectl(["--server", api, "create", "-f", "-"], JSON.stringify({ apiVersion: "v1", kind: "List", items }));
   await signInAsJane(page);
   const kept = sessions();
@@ -318,7 +370,9 @@ test("a user has at most 16 sessions, and an administrator can revoke one", asyn
 });
 
 test("guideway login gives guideway and kubectl a kubeconfig that refreshes itself", async ({ page }) => {
-  await expect(run(binary, ["login", ...firstLogin(), "--kubeconfig", demo.kubeconfig])).rejects.toThrow(/would replace its credentials/);
+  await expect(run(binary, ["login", ...firstLogin(), "--kubeconfig", demo.kubeconfig])).rejects.toThrow(
+    /would replace its credentials/,
+  );
   // Within the refresh margin, so that every use refreshes it.
   idp.idTokenLifetime = 29;
   const { done, instruction } = login(...firstLogin(), "--no-browser");
@@ -336,7 +390,11 @@ test("guideway login gives guideway and kubectl a kubeconfig that refreshes itse
   expect(statSync(cache).mode & 0o777).toBe(0o600);
 
   const before = readFileSync(cache, "utf8");
-  const [whoami, routes] = await Promise.all([run("kubectl", ["auth", "whoami"]), run(binary, ["get", "tcproutes", "-A"]), run(binary, ["status"])]);
+  const [whoami, routes] = await Promise.all([
+    run("kubectl", ["auth", "whoami"]),
+    run(binary, ["get", "tcproutes", "-A"]),
+    run(binary, ["status"]),
+  ]);
   expect(whoami.stdout).toContain(JANE);
   expect(routes.stdout).toContain("NAMESPACE");
   expect(readFileSync(cache, "utf8")).not.toBe(before);
@@ -361,7 +419,11 @@ test("guideway login --device needs no local browser", async ({ page }) => {
   expect((await run("kubectl", ["auth", "whoami"])).stdout).toContain("corp:operators");
 });
 
-test("while the provider is down, sessions survive failover and other credentials work", async ({ page, request, browser }) => {
+test("while the provider is down, sessions survive failover and other credentials work", async ({
+  page,
+  request,
+  browser,
+}) => {
   const serving = demo.nodes.find((node) => node.api === api);
   if (!serving) throw new Error(`no node serves ${api}`);
   await Promise.all([page.waitForResponse("**/sign-in/pass", { timeout: 120_000 }), signInAsJane(page)]);
@@ -380,7 +442,16 @@ test("while the provider is down, sessions survive failover and other credential
   const endpoint = createServer((socket) => socket.on("error", () => undefined).end("hello"));
   await once(endpoint.listen(0, serving.address).unref(), "listening");
   const port = await freePort(serving.address);
-  demo.guideway(["expose", "hello", "--port", `${port}`, "--check", "none", "--to", `${serving.address}:${portOf(endpoint)}`]);
+  demo.guideway([
+    "expose",
+    "hello",
+    "--port",
+    `${port}`,
+    "--check",
+    "none",
+    "--to",
+    `${serving.address}:${portOf(endpoint)}`,
+  ]);
   expect(await text(createConnection(port, serving.address)), "traffic flows").toBe("hello");
 
   process.kill(serving.pid, "SIGKILL");

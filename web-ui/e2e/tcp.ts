@@ -27,7 +27,10 @@ export async function holder(host: string) {
 export async function hold(host: string, port: number, localAddress: string): Promise<Socket> {
   const socket = createConnection({ host, port, localAddress });
   await once(socket, "connect");
-  return socket.on("error", () => undefined).resume().unref();
+  return socket
+    .on("error", () => undefined)
+    .resume()
+    .unref();
 }
 
 /** Below the ephemeral range, so that a server or client that binds port 0 cannot get a port that was allocated. */
@@ -54,6 +57,9 @@ export function fetchTcp(host: string, port: number, localAddress = "127.0.0.1")
   return new Promise((resolve) => {
     let text = "";
     const socket = createConnection({ host, port, localAddress });
-    socket.on("data", (data) => (text += data.toString())).on("error", () => undefined).on("close", () => resolve(text));
+    socket
+      .on("data", (data) => (text += data.toString()))
+      .on("error", () => undefined)
+      .on("close", () => resolve(text));
   });
 }

@@ -40,18 +40,38 @@ function withCommands(port: number, first: string, second: string): Routine {
   return {
     create: () => demo.guideway(["expose", "db", "--port", `${port}`, "--to", first]),
     add: () => demo.guideway(["expose", "db", "--add", second, "--no-wait"]),
-    problems: () => named((JSON.parse(demo.guideway(["status", "--check", "-o", "json"])) as { allProblems: Problem[] }).allProblems),
+    problems: () =>
+      named((JSON.parse(demo.guideway(["status", "--check", "-o", "json"])) as { allProblems: Problem[] }).allProblems),
     remove: () => demo.guideway(["delete", "exposedservice", "db"]),
   };
 }
 
 function withCurl(port: number, first: string, second: string): Routine {
   const guide = readFileSync(new URL("../../docs/start/rest-api.md", import.meta.url), "utf8");
-  const [token = "", setup = "", create = "", , add = "", problems = "", ...later] = [...guide.matchAll(/```bash\n(.*?)```/gs)].map((block) => block[1]);
-  const env = { ...process.env, BINARY: binary, KUBECONFIG: demo.kubeconfig, PORT: `${port}`, SERVER: first, SECOND_SERVER: second };
-  const run = (block: string) => execFileSync("bash", ["-euo", "pipefail", "-c", `guideway() { "$BINARY" "$@"; }\n${setup}${block}`], { cwd: directory, env, encoding: "utf8" });
+  const [token = "", setup = "", create = "", , add = "", problems = "", ...later] = [
+    ...guide.matchAll(/```bash\n(.*?)```/gs),
+  ].map((block) => block[1]);
+  const env = {
+    ...process.env,
+    BINARY: binary,
+    KUBECONFIG: demo.kubeconfig,
+    PORT: `${port}`,
+    SERVER: first,
+    SECOND_SERVER: second,
+  };
+  const run = (block: string) =>
+    execFileSync("bash", ["-euo", "pipefail", "-c", `guideway() { "$BINARY" "$@"; }\n${setup}${block}`], {
+      cwd: directory,
+      env,
+      encoding: "utf8",
+    });
   run(token);
-  return { create: () => run(create), add: () => run(add), problems: () => named((JSON.parse(run(problems)) as { items: Problem[] }).items), remove: () => run(later.at(-1) ?? "") };
+  return {
+    create: () => run(create),
+    add: () => run(add),
+    problems: () => named((JSON.parse(run(problems)) as { items: Problem[] }).items),
+    remove: () => run(later.at(-1) ?? ""),
+  };
 }
 
 function inBrowser(page: Page, port: number, first: string, second: string): Routine {
@@ -83,7 +103,11 @@ function inBrowser(page: Page, port: number, first: string, second: string): Rou
 
 test("the command line, curl and the browser give the same export and the same problems", async ({ page }) => {
   const host = demo.nodes[0]?.address ?? "";
-  const [port, first, dead] = [await freePort(host), `${host}:${portOf(await greeter(host))}`, `${host}:${await freePort(host)}`];
+  const [port, first, dead] = [
+    await freePort(host),
+    `${host}:${portOf(await greeter(host))}`,
+    `${host}:${await freePort(host)}`,
+  ];
   await signIn(page, demo);
   // The REST guide gives the servers these names.
   const servers = [`db-1=${first}`, `db-2=${dead}`] as const;
@@ -99,7 +123,9 @@ test("the command line, curl and the browser give the same export and the same p
     await way.remove();
     expect(demo.guideway(["export"])).toBe(before);
     // The service had traffic, so its removal is a problem until it is confirmed.
-    for (const { revision } of (JSON.parse(demo.guideway(["get", "problems", "-o", "json"])) as { items: { revision?: number }[] }).items) {
+    for (const { revision } of (
+      JSON.parse(demo.guideway(["get", "problems", "-o", "json"])) as { items: { revision?: number }[] }
+    ).items) {
       if (revision) demo.guideway(["confirm", `${revision}`]);
     }
   }

@@ -43,7 +43,11 @@ const SECTIONS: Section[] = [
     pages: [
       { path: "", title: "Summary", component: OverviewPage },
       { path: "flow", title: "Flow", component: load(() => import("./pages/flow"), "FlowPage") },
-      { path: "statistics", title: "Statistics", component: load(() => import("./pages/statistics"), "StatisticsPage") },
+      {
+        path: "statistics",
+        title: "Statistics",
+        component: load(() => import("./pages/statistics"), "StatisticsPage"),
+      },
     ],
   },
   {
@@ -54,10 +58,25 @@ const SECTIONS: Section[] = [
       { path: "gateways", title: "Gateways", component: load(() => import("./pages/gateways"), "GatewaysPage") },
       { path: "health", title: "Health", component: load(() => import("./pages/health"), "HealthPage") },
       { path: "policies", title: "Policies", component: load(() => import("./pages/policies"), "PoliciesPage") },
-      { path: "certificates", title: "Certificates", component: load(() => import("./pages/certificates"), "CertificatesPage") },
+      {
+        path: "certificates",
+        title: "Certificates",
+        component: load(() => import("./pages/certificates"), "CertificatesPage"),
+      },
       { path: "tables", title: "Tables", component: load(() => import("./pages/tables"), "TablesPage") },
-      { path: "apply", title: "Apply YAML", component: load(() => import("./pages/apply"), "ApplyPage"), needs: "write" },
-      { path: "expose", title: "Add a service", component: load(() => import("./pages/expose"), "ExposePage"), needs: "expose", hidden: true },
+      {
+        path: "apply",
+        title: "Apply YAML",
+        component: load(() => import("./pages/apply"), "ApplyPage"),
+        needs: "write",
+      },
+      {
+        path: "expose",
+        title: "Add a service",
+        component: load(() => import("./pages/expose"), "ExposePage"),
+        needs: "expose",
+        hidden: true,
+      },
     ],
   },
   {
@@ -73,8 +92,18 @@ const SECTIONS: Section[] = [
     title: "Cluster",
     icon: "cluster",
     pages: [
-      { path: "cluster", title: "Nodes", component: load(() => import("./pages/cluster"), "ClusterPage"), needs: "nodes" },
-      { path: "drains", title: "Drains", component: load(() => import("./pages/drains"), "DrainsPage"), needs: "drains" },
+      {
+        path: "cluster",
+        title: "Nodes",
+        component: load(() => import("./pages/cluster"), "ClusterPage"),
+        needs: "nodes",
+      },
+      {
+        path: "drains",
+        title: "Drains",
+        component: load(() => import("./pages/drains"), "DrainsPage"),
+        needs: "drains",
+      },
     ],
   },
   {
@@ -83,7 +112,12 @@ const SECTIONS: Section[] = [
     pages: [
       { path: "events", title: "Events", component: load(() => import("./pages/events"), "EventsPage") },
       { path: "history", title: "History", component: load(() => import("./pages/history"), "HistoryPage") },
-      { path: "audit", title: "Audit log", component: load(() => import("./pages/audit"), "AuditPage"), needs: "audit" },
+      {
+        path: "audit",
+        title: "Audit log",
+        component: load(() => import("./pages/audit"), "AuditPage"),
+        needs: "audit",
+      },
     ],
   },
 ];
@@ -105,7 +139,14 @@ function usePermissions(): Record<Permission, boolean | undefined> {
   // An Edit link opens the editor for its object's namespace, whichever is selected.
   const mayWrite = useMayWrite(usePlace().query.get("namespace") ?? namespace);
   const isEditing = useStore(draft).opened !== undefined;
-  return { audit: useMay("list", resources.auditRecord), bans: useMay("list", resources.ban), nodes: useMay("list", resources.node), drains: useMay("list", resources.drain), expose: useMayExpose(namespace), write: isEditing || mayWrite };
+  return {
+    audit: useMay("list", resources.auditRecord),
+    bans: useMay("list", resources.ban),
+    nodes: useMay("list", resources.node),
+    drains: useMay("list", resources.drain),
+    expose: useMayExpose(namespace),
+    write: isEditing || mayWrite,
+  };
 }
 
 export function SectionLinks() {
@@ -146,11 +187,18 @@ export function CurrentPage() {
   const { page } = useCurrent();
   const may = usePermissions();
   if (!page) return <PageHead title={`Page “${first}” not found`} lead={<a href="#/">Go to the overview</a>} />;
-  if (namespace && name && page.path === "services") return <ServicePage namespace={namespace} name={name} kind={kind} />;
+  if (namespace && name && page.path === "services")
+    return <ServicePage namespace={namespace} name={name} kind={kind} />;
   if (namespace && name && page.path === "sessions") return <SessionPage namespace={namespace} name={name} />;
   // Lists report a refusal themselves, but a form would only do so after it has been filled in.
   const maySubmit = page.needs === "expose" || page.needs === "write" ? may[page.needs] : true;
   if (maySubmit === undefined) return <Loading what="your permissions" />;
-  if (!maySubmit) return <PageHead title={`Your role does not allow “${page.title}”`} lead="If your role is limited to one namespace, select it at the top." />;
+  if (!maySubmit)
+    return (
+      <PageHead
+        title={`Your role does not allow “${page.title}”`}
+        lead="If your role is limited to one namespace, select it at the top."
+      />
+    );
   return <page.component />;
 }

@@ -16,23 +16,45 @@ export interface WriteResult {
   rollout?: object | undefined;
 }
 
-function create<T>(resource: Resource, spec: object, options: Options = {}, namespace?: string, annotations?: Record<string, string>): Promise<Answer<T>> {
-  const body = { apiVersion: apiVersion(resource), kind: resource.kind, metadata: { name: "dashboard", annotations }, spec };
+function create<T>(
+  resource: Resource,
+  spec: object,
+  options: Options = {},
+  namespace?: string,
+  annotations?: Record<string, string>,
+): Promise<Answer<T>> {
+  const body = {
+    apiVersion: apiVersion(resource),
+    kind: resource.kind,
+    metadata: { name: "dashboard", annotations },
+    spec,
+  };
   return ask<T>(collection(resource, namespace), { timeout: WRITE_TIMEOUT_MS, ...options, method: "POST", body });
 }
 
 export const dryRun = (signal: AbortSignal): Options => ({ query: { dryRun: "All" }, signal });
 
 /** Errors and warnings call the objects by `objectNames`. */
-export async function submitChangeSet(spec: object, namespace = "default", options?: Options, objectNames: string[] = []) {
-  const { body, warnings } = await create<ChangeSet>(resources.changeSet, spec, options, namespace, { "guideway.dev/object-names": JSON.stringify(objectNames) });
+export async function submitChangeSet(
+  spec: object,
+  namespace = "default",
+  options?: Options,
+  objectNames: string[] = [],
+) {
+  const { body, warnings } = await create<ChangeSet>(resources.changeSet, spec, options, namespace, {
+    "guideway.dev/object-names": JSON.stringify(objectNames),
+  });
   return { ...body.status, warnings };
 }
 
 /** Creates or changes a service with a `spec`, and deletes it without one. */
 export async function submitService(namespace: string, name: string, spec: object | undefined, options: Options = {}) {
   const request = spec ? { method: "PATCH", body: { spec } } : { method: "DELETE" };
-  const { body, warnings } = await ask<ExposedService>(path(resources.exposedService, name, namespace), { timeout: WRITE_TIMEOUT_MS, ...options, ...request });
+  const { body, warnings } = await ask<ExposedService>(path(resources.exposedService, name, namespace), {
+    timeout: WRITE_TIMEOUT_MS,
+    ...options,
+    ...request,
+  });
   return { ...body.status?.change, warnings: [...warnings, ...(body.status?.advice ?? [])], spec: body.spec };
 }
 
@@ -41,4 +63,5 @@ export const reviewRollout = (rollout: object) => create<RolloutReview>(resource
 export const confirmRevision = (revision: number) => create(resources.confirmation, { revision });
 
 /** Undoes this revision and no later one. */
-export const undoRevision = (revision: number, options?: Options) => create<Rollback>(resources.rollback, { revision }, options);
+export const undoRevision = (revision: number, options?: Options) =>
+  create<Rollback>(resources.rollback, { revision }, options);

@@ -5,7 +5,11 @@ import { PageHead } from "../parts/basics";
 export function BansPage() {
   return (
     <>
-      <PageHead title="Bans" lead="Every node refuses new sessions from a banned address." command="guideway get bans" />
+      <PageHead
+        title="Bans"
+        lead="Every node refuses new sessions from a banned address."
+        command="guideway get bans"
+      />
       <Bans />
     </>
   );

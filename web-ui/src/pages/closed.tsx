@@ -20,7 +20,13 @@ const FIRST_PAGE = 100;
 const LARGEST_PAGE = 1000;
 
 /** Linux's numbers for the usual reasons why connect(2) fails. */
-const ERRNO: Record<number, string> = { 99: "address not available", 101: "network unreachable", 110: "timed out", 111: "connection refused", 113: "host unreachable" };
+const ERRNO: Record<number, string> = {
+  99: "address not available",
+  101: "network unreachable",
+  110: "timed out",
+  111: "connection refused",
+  113: "host unreachable",
+};
 
 export function ClosedPage() {
   const namespace = useNamespace();
@@ -32,7 +38,11 @@ export function ClosedPage() {
     queryKey: ["closed", namespace, fieldSelector, limit],
     refetchInterval: paused ? false : POLL_MS,
     refetchOnWindowFocus: !paused,
-    queryFn: ({ signal }) => ask<List<ClosedSession>>(collection(resources.closedSession, namespace), { query: { fieldSelector, limit }, signal }),
+    queryFn: ({ signal }) =>
+      ask<List<ClosedSession>>(collection(resources.closedSession, namespace), {
+        query: { fieldSelector, limit },
+        signal,
+      }),
   });
   return (
     <>
@@ -41,7 +51,12 @@ export function ClosedPage() {
         lead="Newest first. Each node keeps a limited number in memory, so a counter can be higher than its list."
         command={`guideway get closedsessions ${scope(namespace)} -o wide${fieldSelector ? ` --field-selector ${quoted(fieldSelector)}` : ""}`}
       >
-        <Segments label="Show" options={CLASSES} value={filter.show ?? ""} onChange={(show) => replaceQuery({ show })} />
+        <Segments
+          label="Show"
+          options={CLASSES}
+          value={filter.show ?? ""}
+          onChange={(show) => replaceQuery({ show })}
+        />
         <button type="button" className="button" onClick={() => setPaused(!paused)}>
           <Icon name={paused ? "play" : "pause"} />
           {paused ? "Resume" : "Pause"}
@@ -67,7 +82,9 @@ export function ClosedPage() {
                   Show more
                 </button>
               ) : (
-                <span className="quiet">These are the newest {count(data.body.items.length)}. Narrow the search to see older ones.</span>
+                <span className="quiet">
+                  These are the newest {count(data.body.items.length)}. Narrow the search to see older ones.
+                </span>
               )}
             </div>
           )}
@@ -79,7 +96,8 @@ export function ClosedPage() {
 
 /** Applied on submit, because the API rejects a partly typed address. */
 function Filters({ filter }: { filter: ClosedFilter }) {
-  const submit = (form: FormData) => replaceQuery(Object.fromEntries(TEXT_FILTERS.map(({ key }) => [key, String(form.get(key) ?? "").trim()])));
+  const submit = (form: FormData) =>
+    replaceQuery(Object.fromEntries(TEXT_FILTERS.map(({ key }) => [key, String(form.get(key) ?? "").trim()])));
   return (
     <form
       className="filters compact"
@@ -91,7 +109,13 @@ function Filters({ filter }: { filter: ClosedFilter }) {
       {TEXT_FILTERS.map(({ key, label, example }) => (
         <label key={`${key} ${filter[key]}`} className="field small">
           {label}
-          <input className="input" name={key} placeholder={`e.g. ${example}`} defaultValue={filter[key]} autoCapitalize="none" />
+          <input
+            className="input"
+            name={key}
+            placeholder={`e.g. ${example}`}
+            defaultValue={filter[key]}
+            autoCapitalize="none"
+          />
         </label>
       ))}
       <button type="submit" className="button">
@@ -129,7 +153,13 @@ export function ClosedTable({ sessions }: { sessions: ClosedSession[] }) {
   );
 }
 
-function Row({ session: { spec, status }, labelOf }: { session: ClosedSession; labelOf: (listener: string) => string }) {
+function Row({
+  session: { spec, status },
+  labelOf,
+}: {
+  session: ClosedSession;
+  labelOf: (listener: string) => string;
+}) {
   const errno = status?.connectErrno;
   const failed = (status?.failedEndpoints ?? []).filter((endpoint) => endpoint !== spec?.endpoint);
   const milliseconds = status?.durationMilliseconds ?? 0;
@@ -137,7 +167,9 @@ function Row({ session: { spec, status }, labelOf }: { session: ClosedSession; l
     <tr>
       <td className="nowrap">{moment(status?.closedAt)}</td>
       <td>
-        <Badge tone={status?.error ? "bad" : status?.outcome === "Normal" ? "plain" : "warn"}>{status?.closeReason}</Badge>
+        <Badge tone={status?.error ? "bad" : status?.outcome === "Normal" ? "plain" : "warn"}>
+          {status?.closeReason}
+        </Badge>
         {errno !== undefined && <div className="small quiet">connect: {ERRNO[errno] ?? `errno ${errno}`}</div>}
       </td>
       <td className="mono" data-label="Client">
@@ -145,7 +177,9 @@ function Row({ session: { spec, status }, labelOf }: { session: ClosedSession; l
         {status?.sourceAddress && <div className="small quiet">as {status.sourceAddress}</div>}
       </td>
       <td data-label="Route">
-        {spec?.route ?? `none, at ${labelOf(`${spec?.listener?.namespace}/${spec?.listener?.gateway}/${spec?.listener?.name}`)}`} <span className="small quiet">{spec?.protocol}</span>
+        {spec?.route ??
+          `none, at ${labelOf(`${spec?.listener?.namespace}/${spec?.listener?.gateway}/${spec?.listener?.name}`)}`}{" "}
+        <span className="small quiet">{spec?.protocol}</span>
         {spec?.sni && <div className="small quiet message">{spec.sni}</div>}
       </td>
       <td data-label="Endpoint">
@@ -156,7 +190,11 @@ function Row({ session: { spec, status }, labelOf }: { session: ClosedSession; l
         {spec?.node}
       </td>
       <td className="num" data-label="Duration">
-        {milliseconds < 1000 ? `${milliseconds} ms` : milliseconds < 60_000 ? latency(milliseconds * 1000) : duration(milliseconds / 1000)}
+        {milliseconds < 1000
+          ? `${milliseconds} ms`
+          : milliseconds < 60_000
+            ? latency(milliseconds * 1000)
+            : duration(milliseconds / 1000)}
       </td>
       <td className="num" data-label="In">
         {bytes(status?.bytesFromClient)}

@@ -10,7 +10,16 @@ import { ConfirmWithin } from "../parts/confirm-within";
 import { Preview } from "../parts/preview";
 import { reportWrite } from "../parts/report";
 import { previewExpose } from "../state/expose";
-import { ARGUMENTS, CHECKS, type ExposeForm, FORWARDING_MODES, emptyForm, exposeCommand, formOf, specOf } from "../state/expose-form";
+import {
+  ARGUMENTS,
+  CHECKS,
+  type ExposeForm,
+  FORWARDING_MODES,
+  emptyForm,
+  exposeCommand,
+  formOf,
+  specOf,
+} from "../state/expose-form";
 import { useNamespace } from "../state/objects";
 import { go } from "../state/route";
 
@@ -34,11 +43,24 @@ export function ExposePage() {
   }, [form]);
   const { name, namespace } = settled;
   const isNamed = name !== "" && namespace !== "";
-  const existing = useQuery({ queryKey: ["exposed", namespace, name], enabled: isNamed, gcTime: 0, retry: false, queryFn: async ({ signal }) => formOf((await ask<ExposedService>(path(resources.exposedService, name, namespace), { signal })).body) }).data;
+  const existing = useQuery({
+    queryKey: ["exposed", namespace, name],
+    enabled: isNamed,
+    gcTime: 0,
+    retry: false,
+    queryFn: async ({ signal }) =>
+      formOf((await ask<ExposedService>(path(resources.exposedService, name, namespace), { signal })).body),
+  }).data;
   const [chosen, setChosen] = useState<ExposeForm>();
   const loaded = chosen?.name === name && chosen.namespace === namespace ? chosen : undefined;
   const id = ["expose", settled, loaded, force];
-  const tried = useQuery({ queryKey: id, enabled: isNamed, gcTime: 0, retry: false, queryFn: ({ signal }) => previewExpose(settled, loaded, force, signal) });
+  const tried = useQuery({
+    queryKey: id,
+    enabled: isNamed,
+    gcTime: 0,
+    retry: false,
+    queryFn: ({ signal }) => previewExpose(settled, loaded, force, signal),
+  });
   const invalid = invalidField(tried.error);
   const write = useMutation({
     mutationFn: () => submitService(namespace, name, specOf(settled, loaded), { query: { force, confirmWithin } }),
@@ -50,17 +72,26 @@ export function ExposePage() {
     if (write.isError) write.reset();
   };
   const ready = settled === form && tried.isSuccess && tried.data.all.some((one) => one.is !== "same");
-  const hasConflict = tried.error instanceof ApiError && tried.error.status?.details?.causes?.some(({ reason }) => reason === "FieldManagerConflict");
+  const hasConflict =
+    tried.error instanceof ApiError &&
+    tried.error.status?.details?.causes?.some(({ reason }) => reason === "FieldManagerConflict");
   return (
     <>
-      <PageHead title="Add a service" lead="Creates a Backend, a Gateway and a route in one change. To change a service, enter its name and the settings that change." />
+      <PageHead
+        title="Add a service"
+        lead="Creates a Backend, a Gateway and a route in one change. To change a service, enter its name and the settings that change."
+      />
       <div className="grid-2">
         <Card title="Service">
           <div className="stack">
             {existing && !loaded && (
               <div className="row said info">
                 <span className="grow">This service exists. An empty field keeps its stored value.</span>
-                <button type="button" className="button tiny" onClick={() => [setChosen, change].forEach((set) => set(existing))}>
+                <button
+                  type="button"
+                  className="button tiny"
+                  onClick={() => [setChosen, change].forEach((set) => set(existing))}
+                >
                   Load its settings
                 </button>
               </div>
@@ -71,7 +102,17 @@ export function ExposePage() {
         <Card
           title="Dry run"
           actions={
-            <button type="button" className="button primary" disabled={!ready || write.isPending} onClick={() => write.mutate(undefined, { onSuccess: ({ spec }) => go(spec?.redirectToHTTPS ? ["gateways"] : ["services", namespace, name, `${spec?.protocol}Route`]) })}>
+            <button
+              type="button"
+              className="button primary"
+              disabled={!ready || write.isPending}
+              onClick={() =>
+                write.mutate(undefined, {
+                  onSuccess: ({ spec }) =>
+                    go(spec?.redirectToHTTPS ? ["gateways"] : ["services", namespace, name, `${spec?.protocol}Route`]),
+                })
+              }
+            >
               {write.isPending ? "Applying…" : "Expose"}
             </button>
           }
@@ -80,7 +121,9 @@ export function ExposePage() {
             <ConfirmWithin value={confirmWithin} onChange={setConfirmWithin} />
             {(!isNamed || invalid) && <p className="quiet">The preview appears once the form is complete.</p>}
             <Fault error={invalid ? undefined : tried.error} what="Dry run failed." />
-            {write.error?.message !== tried.error?.message && <Fault error={write.error} what="Failed to expose the service." />}
+            {write.error?.message !== tried.error?.message && (
+              <Fault error={write.error} what="Failed to expose the service." />
+            )}
             {(hasConflict || force) && (
               <label className="row">
                 <input type="checkbox" checked={force} onChange={(event) => setForce(event.target.checked)} />
@@ -104,13 +147,34 @@ interface Control {
   onChange: (event: { target: { value: string } }) => void;
 }
 
-function Fields({ form, invalid, change }: { form: ExposeForm; invalid: ReturnType<typeof invalidField>; change: (fields: Partial<ExposeForm>) => void }) {
+function Fields({
+  form,
+  invalid,
+  change,
+}: {
+  form: ExposeForm;
+  invalid: ReturnType<typeof invalidField>;
+  change: (fields: Partial<ExposeForm>) => void;
+}) {
   const prefix = useId();
-  const field = (key: keyof ExposeForm, label: string, hint: string, render: (control: Control) => ReactNode = (control) => <input {...control} autoCapitalize="none" spellCheck={false} />) => {
+  const field = (
+    key: keyof ExposeForm,
+    label: string,
+    hint: string,
+    render: (control: Control) => ReactNode = (control) => (
+      <input {...control} autoCapitalize="none" spellCheck={false} />
+    ),
+  ) => {
     // An empty field shows its hint, which says whether it is required.
     const error = invalid?.field === key && form[key] !== "" ? invalid.rule : undefined;
     const id = `${prefix}-${key}`;
-    const control = { id, className: error ? "input bad" : "input", value: form[key], "aria-invalid": Boolean(error), "aria-describedby": `${id}-hint` };
+    const control = {
+      id,
+      className: error ? "input bad" : "input",
+      value: form[key],
+      "aria-invalid": Boolean(error),
+      "aria-describedby": `${id}-hint`,
+    };
     return (
       <div className="form-field">
         <label htmlFor={id}>{label}</label>
@@ -136,27 +200,99 @@ function Fields({ form, invalid, change }: { form: ExposeForm; invalid: ReturnTy
       <div className="filters">
         {field("name", "Name", "Required. Names all the objects.")}
         {field("namespace", "Namespace", "Required. It must exist.")}
-        {field("protocol", "Protocol", "TLS services can share a port.", select([["", "default (TCP)"], ["TCP", "TCP"], ["UDP", "UDP"], ["TLS", "TLS"]]))}
-        {field("ports", "Port", form.protocol === "TLS" ? "Required. Where clients connect." : "Required. One, or several: 500, 4500.")}
+        {field(
+          "protocol",
+          "Protocol",
+          "TLS services can share a port.",
+          select([
+            ["", "default (TCP)"],
+            ["TCP", "TCP"],
+            ["UDP", "UDP"],
+            ["TLS", "TLS"],
+          ]),
+        )}
+        {field(
+          "ports",
+          "Port",
+          form.protocol === "TLS" ? "Required. Where clients connect." : "Required. One, or several: 500, 4500.",
+        )}
       </div>
-      {form.protocol === "TLS" && field("hostnames", "Server names", "Required. SNI hostnames, separated by spaces. * takes all others.")}
-      {form.protocol === "TLS" && field("certificate", "Certificate", "A Secret with which to terminate TLS. Default: pass TLS through.")}
-      {field("endpoints", "Endpoints", "Required. One HOST:PORT per line, by IP address or DNS name. A HOST alone gets the service’s ports, and NAME= before it names the server.", (control) => <textarea {...control} rows={4} autoCapitalize="none" spellCheck={false} />)}
+      {form.protocol === "TLS" &&
+        field("hostnames", "Server names", "Required. SNI hostnames, separated by spaces. * takes all others.")}
+      {form.protocol === "TLS" &&
+        field("certificate", "Certificate", "A Secret with which to terminate TLS. Default: pass TLS through.")}
+      {field(
+        "endpoints",
+        "Endpoints",
+        "Required. One HOST:PORT per line, by IP address or DNS name. A HOST alone gets the service’s ports, and NAME= before it names the server.",
+        (control) => (
+          <textarea {...control} rows={4} autoCapitalize="none" spellCheck={false} />
+        ),
+      )}
       {field("standby", "Standby", "Endpoints that take traffic only while no other answers.")}
-      {field("addresses", "Addresses", "IP addresses or names of IPAddressPools. Default: a free address of a pool with autoAssign, or else the nodes’ own.")}
-      {field("allow", "Allowed clients", "IP addresses or CIDRs, or “any”. Default: those that the nodes’ firewalls admit.")}
+      {field(
+        "addresses",
+        "Addresses",
+        "IP addresses or names of IPAddressPools. Default: a free address of a pool with autoAssign, or else the nodes’ own.",
+      )}
+      {field(
+        "allow",
+        "Allowed clients",
+        "IP addresses or CIDRs, or “any”. Default: those that the nodes’ firewalls admit.",
+      )}
       <div className="filters">
-        {field("check", "Health check", "Default: TCP, or passive for UDP.", select([["", "default"], ...CHECKS.map((type): [string, string] => [type, type])]))}
-        {ARGUMENTS[form.check] && field("argument", ARGUMENTS[form.check] ?? "", "What the check asks for, such as /healthz or example.com.")}
+        {field(
+          "check",
+          "Health check",
+          "Default: TCP, or passive for UDP.",
+          select([["", "default"], ...CHECKS.map((type): [string, string] => [type, type])]),
+        )}
+        {ARGUMENTS[form.check] &&
+          field("argument", ARGUMENTS[form.check] ?? "", "What the check asks for, such as /healthz or example.com.")}
         {field("forwarding", "Forwarding", "NAT and DirectReturn forward in the kernel.", select(FORWARDING_MODES))}
-        {field("affinity", "Affinity", "Keeps a client on one server across all ports, as IPsec and RADIUS need.", select([["", "none"], ["ClientIP", "client address"]]))}
-        {form.affinity && field("affinityGroup", "Affinity group", "Extends it to the namespace’s services that name this group.")}
-        {field("idleTimeout", "Idle timeout", `Closes a session that has had no data for this long. Default: ${form.protocol === "UDP" ? "60s" : "1h"}.`)}
-        {field("proxyProtocol", "PROXY protocol", "Tells the servers the client’s address.", select([["", "none"], ["V1", "V1"], ["V2", "V2"]]))}
-        {field("redirectToHTTPS", "Redirect to HTTPS", "For port 80. Such a service has no endpoints.", select([["", "no"], ["yes", "yes"]]))}
+        {field(
+          "affinity",
+          "Affinity",
+          "Keeps a client on one server across all ports, as IPsec and RADIUS need.",
+          select([
+            ["", "none"],
+            ["ClientIP", "client address"],
+          ]),
+        )}
+        {form.affinity &&
+          field("affinityGroup", "Affinity group", "Extends it to the namespace’s services that name this group.")}
+        {field(
+          "idleTimeout",
+          "Idle timeout",
+          `Closes a session that has had no data for this long. Default: ${form.protocol === "UDP" ? "60s" : "1h"}.`,
+        )}
+        {field(
+          "proxyProtocol",
+          "PROXY protocol",
+          "Tells the servers the client’s address.",
+          select([
+            ["", "none"],
+            ["V1", "V1"],
+            ["V2", "V2"],
+          ]),
+        )}
+        {field(
+          "redirectToHTTPS",
+          "Redirect to HTTPS",
+          "For port 80. Such a service has no endpoints.",
+          select([
+            ["", "no"],
+            ["yes", "yes"],
+          ]),
+        )}
       </div>
       {field("clientPolicy", "Other client settings", "YAML, as in a ClientTrafficPolicy.", yaml)}
-      {field("backendPolicy", "Other backend settings", "YAML, as in a BackendTrafficPolicy: loadBalancer: {type: LeastConnections}", yaml)}
+      {field(
+        "backendPolicy",
+        "Other backend settings",
+        "YAML, as in a BackendTrafficPolicy: loadBalancer: {type: LeastConnections}",
+        yaml,
+      )}
     </div>
   );
 }

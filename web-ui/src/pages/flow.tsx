@@ -26,7 +26,10 @@ export function FlowPage() {
   const { data, error, isPending, dataUpdatedAt } = useAllStats(namespace, "5m");
   const pools = usePools();
   const labelOf = useListenerLabels();
-  const groups = useMemo(() => flowGroups(data?.items ?? [], pools.data?.items ?? [], metric), [data, pools.data, metric]);
+  const groups = useMemo(
+    () => flowGroups(data?.items ?? [], pools.data?.items ?? [], metric),
+    [data, pools.data, metric],
+  );
   return (
     <>
       <PageHead
@@ -35,7 +38,12 @@ export function FlowPage() {
         command={`guideway get trafficstats ${scope(namespace)}\nguideway get pools ${scope(namespace)}`}
       >
         <div className="hide-phone">
-          <Segments label="Width of the bands" options={METRICS} value={value} onChange={(by) => replaceQuery({ by, page: undefined })} />
+          <Segments
+            label="Width of the bands"
+            options={METRICS}
+            value={value}
+            onChange={(by) => replaceQuery({ by, page: undefined })}
+          />
         </div>
       </PageHead>
       <Fault error={error} what="Failed to load traffic statistics." />
@@ -43,7 +51,10 @@ export function FlowPage() {
       <Warnings texts={data?.warnings ?? []} />
       {(isPending || pools.isPending) && <Loading what="the flow" />}
       {data && !pools.isPending && (
-        <Card title="Listeners → routes → endpoints" actions={<span className="small quiet">as of {moment(dataUpdatedAt)}</span>}>
+        <Card
+          title="Listeners → routes → endpoints"
+          actions={<span className="small quiet">as of {moment(dataUpdatedAt)}</span>}
+        >
           {groups.length === 0 ? (
             <Empty title="No listeners or routes" />
           ) : (
@@ -62,7 +73,8 @@ function Drawn({ flow, labelOf }: { flow: Flow; labelOf: (key: string) => string
     <>
       {flow.omitted > 0 && (
         <p className="said info">
-          Not drawn: {count(flow.omitted)} of these routes’ listeners and endpoints, with fewer problems or less traffic. <a href="#/statistics">Statistics</a> has every endpoint.
+          Not drawn: {count(flow.omitted)} of these routes’ listeners and endpoints, with fewer problems or less
+          traffic. <a href="#/statistics">Statistics</a> has every endpoint.
         </p>
       )}
       <FlowDiagram flow={flow} labelOf={labelOf} />

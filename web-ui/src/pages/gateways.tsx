@@ -23,7 +23,8 @@ const PAGE_SIZE = 10;
 
 type StatsIndex = Map<string, TrafficStats>;
 
-const listenerText = (one: Frontend): string => [`${one.listener.owner}/${one.listener.name}`, protocolLabel(one.listener), ...socketsOf(one)].join(" ");
+const listenerText = (one: Frontend): string =>
+  [`${one.listener.owner}/${one.listener.name}`, protocolLabel(one.listener), ...socketsOf(one)].join(" ");
 
 export function GatewaysPage() {
   const namespace = useNamespace();
@@ -32,13 +33,23 @@ export function GatewaysPage() {
   const stats = indexStats(polled.error ? [] : (polled.data?.items ?? []));
   return (
     <>
-      <PageHead title="Gateways" lead="A Gateway’s listeners are the ports that nodes listen on. Several services can share one." command={`guideway get gateways,listenersets ${scope(namespace)} -o wide`} />
+      <PageHead
+        title="Gateways"
+        lead="A Gateway’s listeners are the ports that nodes listen on. Several services can share one."
+        command={`guideway get gateways,listenersets ${scope(namespace)} -o wide`}
+      />
       <Fault error={error} what="Failed to load Gateways." />
       <Fault error={polled.error} what="Failed to load the state of the listeners." />
       {isPending && <Loading what="Gateways" />}
       {!isPending && !error && gateways.length === 0 && <NoServices />}
       {gateways.length > 0 && (
-        <Listing items={gateways} what="Gateways" text={(node) => [node.key, ...frontendsOf([node]).map(listenerText)].join(" ")} size={PAGE_SIZE} main>
+        <Listing
+          items={gateways}
+          what="Gateways"
+          text={(node) => [node.key, ...frontendsOf([node]).map(listenerText)].join(" ")}
+          size={PAGE_SIZE}
+          main
+        >
           {(shown) => shown.map((node) => <GatewayCard key={node.key} node={node} stats={stats} />)}
         </Listing>
       )}
@@ -50,7 +61,12 @@ export function GatewaysPage() {
 function stateOf({ owner, name, routes }: ListenerNode, stats: StatsIndex): Serving {
   const own = serving(stats.get(listenerKey(owner, name)));
   if (own.tone !== "good") return own;
-  return combined([own, ...routes.flatMap(({ pool, resource }) => (pool ? serving(stats.get(routeKey(pool.spec?.route, protocolOf(resource)))) : []))]);
+  return combined([
+    own,
+    ...routes.flatMap(({ pool, resource }) =>
+      pool ? serving(stats.get(routeKey(pool.spec?.route, protocolOf(resource)))) : [],
+    ),
+  ]);
 }
 
 function GatewayCard({ node, stats }: { node: GatewayNode; stats: StatsIndex }) {
@@ -60,7 +76,11 @@ function GatewayCard({ node, stats }: { node: GatewayNode; stats: StatsIndex }) 
     <section className="card" aria-label={of}>
       <header>
         <h2>{node.key}</h2>
-        <ServingBadges state={combined(node.listeners.map((listener) => stateOf(listener, stats)))} conditions={node.conditions} of={of} />
+        <ServingBadges
+          state={combined(node.listeners.map((listener) => stateOf(listener, stats)))}
+          conditions={node.conditions}
+          of={of}
+        />
         <span className="grow" />
         <PolicyButtons forms={["acl", "limits"]} within={node.gateway as Thing} />
         <EditLink thing={node.gateway as Thing} resource={resources.gateway} />
@@ -69,7 +89,15 @@ function GatewayCard({ node, stats }: { node: GatewayNode; stats: StatsIndex }) 
       <div className="body stack tight">
         <Troubles conditions={node.conditions} of={of} />
         <Listing items={frontendsOf([node])} what={`listeners of ${node.key}`} text={listenerText} size={PAGE_SIZE}>
-          {(shown) => shown.map((frontend) => <Listener key={`${frontend.listener.owner}/${frontend.listener.name}`} frontend={frontend} stats={stats} />)}
+          {(shown) =>
+            shown.map((frontend) => (
+              <Listener
+                key={`${frontend.listener.owner}/${frontend.listener.name}`}
+                frontend={frontend}
+                stats={stats}
+              />
+            ))
+          }
         </Listing>
       </div>
     </section>
@@ -95,13 +123,16 @@ function Listener({ frontend, stats }: { frontend: Frontend; stats: StatsIndex }
         <span>
           <a href={formatPlace(["services"], { search: key })}>{counted(listener.attached, "service")}</a>
           {" · "}
-          <a href={formatPlace(["sessions"], { filter: `gateway=${listener.owner} listener=${listener.name}` })}>sessions</a>
+          <a href={formatPlace(["sessions"], { filter: `gateway=${listener.owner} listener=${listener.name}` })}>
+            sessions
+          </a>
         </span>
       </div>
       <Reasons stats={stats.get(key)} conditions={listener.conditions} of={of} />
       {listener.attached === 0 && (
         <p className="quiet small">
-          No route is attached, so each connection is closed with the reason <code>no_route</code>. Apply a {KIND_OF[listener.protocol] ?? "TCPRoute"} whose <code>parentRefs</code> name this{" "}
+          No route is attached, so each connection is closed with the reason <code>no_route</code>. Apply a{" "}
+          {KIND_OF[listener.protocol] ?? "TCPRoute"} whose <code>parentRefs</code> name this{" "}
           {listener.set ? "ListenerSet" : "Gateway"}.
         </p>
       )}

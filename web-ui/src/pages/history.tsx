@@ -23,7 +23,8 @@ const NAMED = 3;
 
 type Change = NonNullable<NonNullable<Revision["spec"]>["changes"]>[number];
 
-const nameOf = (change: Change): string => `${change.kind} ${change.namespace ? `${change.namespace}/` : ""}${change.name}`;
+const nameOf = (change: Change): string =>
+  `${change.kind} ${change.namespace ? `${change.namespace}/` : ""}${change.name}`;
 const yamlOf = (manifest: unknown): string => (manifest ? stringify(manifest).trimEnd() : "");
 
 export function HistoryPage() {
@@ -47,9 +48,17 @@ export function HistoryPage() {
   const mayRestore = (index: number) => index > 0 && seesAll && mayRevert(revisions.slice(0, index));
   return (
     <>
-      <PageHead title="History" lead="Every configuration change to the objects that you may read, in all namespaces." command="guideway history">
+      <PageHead
+        title="History"
+        lead="Every configuration change to the objects that you may read, in all namespaces."
+        command="guideway history"
+      >
         {revisions.length > 0 && mayRevert(revisions.slice(0, 1)) && (
-          <button type="button" className="button" onClick={() => (seesAll ? setRollback({}) : askToUndo(revisions[0]?.spec?.number))}>
+          <button
+            type="button"
+            className="button"
+            onClick={() => (seesAll ? setRollback({}) : askToUndo(revisions[0]?.spec?.number))}
+          >
             Undo last change
           </button>
         )}
@@ -61,7 +70,12 @@ export function HistoryPage() {
           {revisions.length === 0 ? (
             <Empty title="No revisions">The next configuration change appears here.</Empty>
           ) : (
-            <Listing items={revisions} what="revisions" text={({ spec }) => [spec?.number, spec?.author, ...(spec?.changes ?? []).map(nameOf)].join(" ")} main>
+            <Listing
+              items={revisions}
+              what="revisions"
+              text={({ spec }) => [spec?.number, spec?.author, ...(spec?.changes ?? []).map(nameOf)].join(" ")}
+              main
+            >
               {(page) => (
                 <div className="table-box">
                   <table className="table cards">
@@ -76,7 +90,12 @@ export function HistoryPage() {
                     </thead>
                     <tbody>
                       {page.map((revision) => (
-                        <Row key={revision.metadata?.name} revision={revision} onShow={setShown} onRestore={mayRestore(revisions.indexOf(revision)) ? (to) => setRollback({ to }) : undefined} />
+                        <Row
+                          key={revision.metadata?.name}
+                          revision={revision}
+                          onShow={setShown}
+                          onRestore={mayRestore(revisions.indexOf(revision)) ? (to) => setRollback({ to }) : undefined}
+                        />
                       ))}
                     </tbody>
                   </table>
@@ -86,7 +105,12 @@ export function HistoryPage() {
           )}
           {found.hasNextPage && (
             <div className="more">
-              <button type="button" className="button" disabled={found.isFetchingNextPage} onClick={() => void found.fetchNextPage()}>
+              <button
+                type="button"
+                className="button"
+                disabled={found.isFetchingNextPage}
+                onClick={() => void found.fetchNextPage()}
+              >
                 {found.isFetchingNextPage ? "Loading…" : "Load older revisions"}
               </button>
             </div>
@@ -94,12 +118,22 @@ export function HistoryPage() {
         </Card>
       )}
       {shown !== undefined && <RevisionDialog number={shown} onClose={() => setShown(undefined)} />}
-      {rollback && <RollbackDialog to={rollback.to} onDone={() => void found.refetch()} onClose={() => setRollback(undefined)} />}
+      {rollback && (
+        <RollbackDialog to={rollback.to} onDone={() => void found.refetch()} onClose={() => setRollback(undefined)} />
+      )}
     </>
   );
 }
 
-function Row({ revision, onShow, onRestore }: { revision: Revision; onShow: (number: number) => void; onRestore: ((number: number) => void) | undefined }) {
+function Row({
+  revision,
+  onShow,
+  onRestore,
+}: {
+  revision: Revision;
+  onShow: (number: number) => void;
+  onRestore: ((number: number) => void) | undefined;
+}) {
   const { spec } = revision;
   const number = spec?.number ?? 0;
   const changes = spec?.changes ?? [];
@@ -127,12 +161,22 @@ function Row({ revision, onShow, onRestore }: { revision: Revision; onShow: (num
       </td>
       <td className="nowrap">
         {!spec?.truncated && (
-          <button type="button" className="button quiet tiny" aria-label={`Diff of revision ${number}`} onClick={() => onShow(number)}>
+          <button
+            type="button"
+            className="button quiet tiny"
+            aria-label={`Diff of revision ${number}`}
+            onClick={() => onShow(number)}
+          >
             Diff
           </button>
         )}
         {onRestore && (
-          <button type="button" className="button quiet tiny" aria-label={`Restore revision ${number}`} onClick={() => onRestore(number)}>
+          <button
+            type="button"
+            className="button quiet tiny"
+            aria-label={`Restore revision ${number}`}
+            onClick={() => onRestore(number)}
+          >
             Restore
           </button>
         )}
@@ -143,7 +187,12 @@ function Row({ revision, onShow, onRestore }: { revision: Revision; onShow: (num
 
 function Changes({ changes }: { changes: Change[] }) {
   return (
-    <Listing items={changes} what="objects" text={(change) => `${nameOf(change)} ${change.action}`} size={DIFFS_PER_PAGE}>
+    <Listing
+      items={changes}
+      what="objects"
+      text={(change) => `${nameOf(change)} ${change.action}`}
+      size={DIFFS_PER_PAGE}
+    >
       {(shown) =>
         shown.map((change) => (
           <div key={nameOf(change)} className="stack tight">
@@ -184,7 +233,13 @@ function RollbackDialog({ to, onDone, onClose }: { to: number | undefined; onDon
   const at = collection(resources.rollback);
   const body = (spec: object) => ({ apiVersion: apiVersion(resources.rollback), kind: resources.rollback.kind, spec });
   const dry = async (signal: AbortSignal) => {
-    const answer = await ask<Rollback>(at, { method: "POST", query: { dryRun: "All" }, body: body({ toRevision: to }), signal, timeout: ROLLBACK_TIMEOUT });
+    const answer = await ask<Rollback>(at, {
+      method: "POST",
+      query: { dryRun: "All" },
+      body: body({ toRevision: to }),
+      signal,
+      timeout: ROLLBACK_TIMEOUT,
+    });
     setPreview(answer.body.status);
     return answer;
   };

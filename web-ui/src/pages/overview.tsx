@@ -17,13 +17,24 @@ export function OverviewPage() {
   const events = useEvents(useWidest());
   const recent = highlights(events.data?.items ?? [], MAX_EVENTS).map(toTold);
   const { ready, lost, silent, hasLeader } = nodeHealth(nodes ?? []);
-  const note = lost.length > 0 ? `${lost.length} down` : silent.length > 0 ? `${silent.length} unreachable` : hasLeader ? "all reachable" : "no leader: writes are unavailable";
+  const note =
+    lost.length > 0
+      ? `${lost.length} down`
+      : silent.length > 0
+        ? `${silent.length} unreachable`
+        : hasLeader
+          ? "all reachable"
+          : "no leader: writes are unavailable";
   return (
     <>
       <PageHead title="Overview" command={`guideway status\nguideway stats${within(namespace)}`} />
       <TrafficTiles>
         {nodes && (
-          <Stat label="Ready nodes" bad={ready.length < nodes.length || !hasLeader} note={<a href="#/cluster">{note}</a>}>
+          <Stat
+            label="Ready nodes"
+            bad={ready.length < nodes.length || !hasLeader}
+            note={<a href="#/cluster">{note}</a>}
+          >
             {ready.length} of {nodes.length}
           </Stat>
         )}
@@ -33,7 +44,11 @@ export function OverviewPage() {
       <TrafficCharts />
       <Card title="Recent events" flush actions={<a href="#/events">all events</a>}>
         <Fault error={events.error} what="Failed to load events." />
-        {events.data && recent.length === 0 && <Empty title="No events">Node changes, elections, table updates, drains and closed sessions appear here.</Empty>}
+        {events.data && recent.length === 0 && (
+          <Empty title="No events">
+            Node changes, elections, table updates, drains and closed sessions appear here.
+          </Empty>
+        )}
         <div className="recent">
           <Timeline told={recent} most={MAX_EVENTS} />
         </div>

@@ -30,13 +30,18 @@ const VISIBLE_SETTINGS = 6;
 
 const PAGE_SIZE = 10;
 
-const searchText = ({ metadata, spec }: Policy): string => `${metadata?.namespace}/${metadata?.name} ${JSON.stringify(spec)}`;
+const searchText = ({ metadata, spec }: Policy): string =>
+  `${metadata?.namespace}/${metadata?.name} ${JSON.stringify(spec)}`;
 
 export function PoliciesPage() {
   const plurals = KINDS.map(({ resource }) => resource.plural).join(",");
   return (
     <>
-      <PageHead title="Policies" lead="The forms cover common settings; Apply YAML covers all. Health checks and standby endpoints can also be part of a Backend, which is not listed here." command={`guideway get ${plurals} ${scope(useNamespace())}`}>
+      <PageHead
+        title="Policies"
+        lead="The forms cover common settings; Apply YAML covers all. Health checks and standby endpoints can also be part of a Backend, which is not listed here."
+        command={`guideway get ${plurals} ${scope(useNamespace())}`}
+      >
         <PolicyButtons forms={["health", "limits", "acl", "forwarding", "standby"]} />
       </PageHead>
       {KINDS.map(({ resource, purpose }) => (
@@ -95,7 +100,11 @@ function Row({ policy, resource }: { policy: Policy; resource: Resource }) {
         </strong>
       </td>
       <td>{targetRefs ? <State policy={policy} /> : <Badge tone="good">enforced</Badge>}</td>
-      <td data-label="Applies to">{targetRefs?.map((target) => `${target.kind} ${target.name}${target.sectionName ? `/${target.sectionName}` : ""}`).join(", ") ?? `Namespace ${namespace}`}</td>
+      <td data-label="Applies to">
+        {targetRefs
+          ?.map((target) => `${target.kind} ${target.name}${target.sectionName ? `/${target.sectionName}` : ""}`)
+          .join(", ") ?? `Namespace ${namespace}`}
+      </td>
       <td className="mono message wide">
         {lines.slice(0, VISIBLE_SETTINGS)}
         {lines.length > VISIBLE_SETTINGS && (

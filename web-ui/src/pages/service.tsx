@@ -72,20 +72,40 @@ function Details({ service, others }: { service: Service; others: Service[] }) {
   const conditions = routeConditions(route).filter(({ type }) => type !== SURVIVES_NODE_LOSS);
   const survival = routeSurvival(routeConditions(route), pool);
   const gateways = [...new Set(frontends.map(({ gateway }) => gateway))];
-  const isOwn = (gateway: (typeof gateways)[number]) => others.every((other) => other.frontends.every((frontend) => frontend.gateway !== gateway));
+  const isOwn = (gateway: (typeof gateways)[number]) =>
+    others.every((other) => other.frontends.every((frontend) => frontend.gateway !== gateway));
   // The Gateway of an exposed service belongs to all of its ports.
-  const isOwnListener = ({ sectionName }: Target) => Boolean(exposed) || gateways.every(isOwn) || frontends.some(({ listener }) => listener.name === sectionName);
+  const isOwnListener = ({ sectionName }: Target) =>
+    Boolean(exposed) || gateways.every(isOwn) || frontends.some(({ listener }) => listener.name === sectionName);
   const inUse = refsOf(route).filter(({ weight }) => weight !== 0);
   const takesTraffic = (target: Target) => inUse.some((ref) => ref.name === target.name && ref.kind === target.kind);
   const backends = refsOf(route).filter((ref) => ref.kind === "Backend" && (ref.namespace ?? namespace) === namespace);
-  const isOwnBackend = (backend: string) => others.every((other) => refsOf(other.route).every((ref) => originOf(ref, other.route.metadata?.namespace ?? "") !== `Backend/${namespace}/${backend}`));
+  const isOwnBackend = (backend: string) =>
+    others.every((other) =>
+      refsOf(other.route).every(
+        (ref) => originOf(ref, other.route.metadata?.namespace ?? "") !== `Backend/${namespace}/${backend}`,
+      ),
+    );
   const rest = [
-    ...gateways.map((one) => ({ resource: resources.gateway, name: one.gateway.metadata?.name ?? "", namespace: one.gateway.metadata?.namespace, isShared: !isOwn(one) || one.listeners.some(({ attached, routes }) => attached > routes.length) })),
-    ...[...new Set(backends.map((ref) => ref.name))].map((backend) => ({ resource: resources.backend, name: backend, namespace, isShared: !isOwnBackend(backend) })),
+    ...gateways.map((one) => ({
+      resource: resources.gateway,
+      name: one.gateway.metadata?.name ?? "",
+      namespace: one.gateway.metadata?.namespace,
+      isShared: !isOwn(one) || one.listeners.some(({ attached, routes }) => attached > routes.length),
+    })),
+    ...[...new Set(backends.map((ref) => ref.name))].map((backend) => ({
+      resource: resources.backend,
+      name: backend,
+      namespace,
+      isShared: !isOwnBackend(backend),
+    })),
   ];
   return (
     <article className="stack" aria-label={of}>
-      <PageHead title={service.name} command={`${onObject("get", resource.plural, name, namespace, "-o yaml")}\nguideway stats${within(namespace)} --route ${word(service.name)}`} />
+      <PageHead
+        title={service.name}
+        command={`${onObject("get", resource.plural, name, namespace, "-o yaml")}\nguideway stats${within(namespace)} --route ${word(service.name)}`}
+      />
       <header className="row">
         <Badge>{resource.kind}</Badge>
         <ServingBadges state={serving(traffic.stats)} conditions={conditions} of={of} />
@@ -94,24 +114,41 @@ function Details({ service, others }: { service: Service; others: Service[] }) {
         <span className="grow" />
         <div className="row tight">
           <PolicyButtons forms={["health", "standby", "forwarding"]} within={route} preferred={takesTraffic} />
-          {gateways.length === 1 && <PolicyButtons forms={["acl", "limits"]} within={gateways[0]?.gateway as Thing} preferred={isOwnListener} />}
+          {gateways.length === 1 && (
+            <PolicyButtons forms={["acl", "limits"]} within={gateways[0]?.gateway as Thing} preferred={isOwnListener} />
+          )}
           <EditLink thing={route} resource={resource} />
-          {exposed && namespace ? <DeleteService name={exposed} namespace={namespace} /> : <Delete resource={resource} name={name} namespace={namespace} related={rest} />}
+          {exposed && namespace ? (
+            <DeleteService name={exposed} namespace={namespace} />
+          ) : (
+            <Delete resource={resource} name={name} namespace={namespace} related={rest} />
+          )}
         </div>
       </header>
       <Fault error={traffic.error} what="Failed to load the service’s traffic." />
       <Warnings texts={traffic.warnings} />
       {frontends.slice(0, MAX_LISTENERS).map(({ listener }) => (
-        <Troubles key={`${listener.owner}/${listener.name}`} conditions={listener.conditions} of={`Listener ${listener.name} of ${listener.owner}`} />
+        <Troubles
+          key={`${listener.owner}/${listener.name}`}
+          conditions={listener.conditions}
+          of={`Listener ${listener.name} of ${listener.owner}`}
+        />
       ))}
       <Reasons stats={traffic.stats} conditions={conditions} of={of} />
       <SurvivalReason survival={survival} />
-      {!pool && <div className="said">No listener serves this route. Check that its parentRefs name an existing Gateway or ListenerSet, and a listener that accepts it.</div>}
+      {!pool && (
+        <div className="said">
+          No listener serves this route. Check that its parentRefs name an existing Gateway or ListenerSet, and a
+          listener that accepts it.
+        </div>
+      )}
       <Tiles service={service} stats={traffic.stats} active={traffic.active({})} />
       {pool && <ServiceDiagram service={service} traffic={traffic} />}
       {pool && (
         <ServiceEndpoints service={service} traffic={traffic}>
-          {resource !== resources.udpRoute && traffic.endpoints.length > 1 && <RebalanceButton route={route} resource={resource} last={rebalance} />}
+          {resource !== resources.udpRoute && traffic.endpoints.length > 1 && (
+            <RebalanceButton route={route} resource={resource} last={rebalance} />
+          )}
         </ServiceEndpoints>
       )}
       {rebalance && <RebalancePanel rebalance={rebalance} route={service.name} />}
@@ -120,7 +157,12 @@ function Details({ service, others }: { service: Service; others: Service[] }) {
       {traffic.stats && <TrafficCharts route={traffic.stats} />}
       <div className="grid-2 start">
         <ServiceClients service={service} />
-        <Bans gateways={[...new Set((pool?.spec?.listeners ?? []).map((one) => `${one.namespace}/${one.gateway}`)), ...gateways.map(({ key }) => key)]} />
+        <Bans
+          gateways={[
+            ...new Set((pool?.spec?.listeners ?? []).map((one) => `${one.namespace}/${one.gateway}`)),
+            ...gateways.map(({ key }) => key),
+          ]}
+        />
       </div>
     </article>
   );
@@ -130,7 +172,10 @@ function Tiles({ service, stats, active }: { service: Service; stats: TrafficSta
   const total = stats?.status?.total;
   return (
     <div className="stats">
-      <Stat label="Active sessions" note={<a href={formatPlace(["sessions"], { filter: sessionFilterOf(service) })}>view sessions</a>}>
+      <Stat
+        label="Active sessions"
+        note={<a href={formatPlace(["sessions"], { filter: sessionFilterOf(service) })}>view sessions</a>}
+      >
         {active}
       </Stat>
       <Stat label="Connection rate" note={total && `${count(total.sessions)} in total`}>
@@ -139,11 +184,22 @@ function Tiles({ service, stats, active }: { service: Service; stats: TrafficSta
       <Stat label="Throughput" note="both directions">
         {rate(stats && throughput(stats))}
       </Stat>
-      <Stat label="Error rate" bad={Boolean(total?.rates?.errors)} note={stats && <a href={formatPlace(["closed"], sessionsBehind(stats, "errors"))}>{count(total?.errors)} in total</a>}>
+      <Stat
+        label="Error rate"
+        bad={Boolean(total?.rates?.errors)}
+        note={
+          stats && (
+            <a href={formatPlace(["closed"], sessionsBehind(stats, "errors"))}>{count(total?.errors)} in total</a>
+          )
+        }
+      >
         {perSecond(total?.rates?.errors)}
       </Stat>
       {stats && Boolean(total?.denials) && (
-        <Stat label="Denied" note={<a href={formatPlace(["closed"], sessionsBehind(stats, "denied"))}>by an ACL, a ban or a limit</a>}>
+        <Stat
+          label="Denied"
+          note={<a href={formatPlace(["closed"], sessionsBehind(stats, "denied"))}>by an ACL, a ban or a limit</a>}
+        >
           {count(total?.denials)}
         </Stat>
       )}

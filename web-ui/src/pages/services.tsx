@@ -29,7 +29,15 @@ function searchText({ service: { name, resource, route, frontends, pool }, stats
   const listeners = frontends.flatMap((one) => [...socketsOf(one), `${one.listener.owner}/${one.listener.name}`]);
   const endpoints = (pool?.status?.endpoints ?? []).map(({ endpoint }) => endpoint);
   const backends = (route.spec?.rules ?? []).flatMap(({ backendRefs = [] }) => backendRefs.map((ref) => ref.name));
-  return [name, resource.kind, serving(stats).text, ...(route.spec?.hostnames ?? []), ...listeners, ...backends, ...endpoints].join(" ");
+  return [
+    name,
+    resource.kind,
+    serving(stats).text,
+    ...(route.spec?.hostnames ?? []),
+    ...listeners,
+    ...backends,
+    ...endpoints,
+  ].join(" ");
 }
 
 export function ServicesPage() {
@@ -38,11 +46,21 @@ export function ServicesPage() {
   const polled = useRouteStats(namespace, false);
   // After a failed poll, no badge stays green on stale data.
   const index = indexStats(polled.error ? [] : (polled.data?.items ?? []));
-  const entries = services.map((service) => ({ service, stats: index.get(routeKey(service.name, protocolOf(service.resource))) }));
-  entries.sort((one, other) => severity(other.stats ?? {}) - severity(one.stats ?? {}) || NAMES.compare(one.service.name, other.service.name));
+  const entries = services.map((service) => ({
+    service,
+    stats: index.get(routeKey(service.name, protocolOf(service.resource))),
+  }));
+  entries.sort(
+    (one, other) =>
+      severity(other.stats ?? {}) - severity(one.stats ?? {}) || NAMES.compare(one.service.name, other.service.name),
+  );
   return (
     <>
-      <PageHead title="Services" lead="Problems first. Search by name, address, server name, Backend or endpoint." command={`guideway get tcproutes,udproutes,tlsroutes,backends ${scope(namespace)} -o wide`}>
+      <PageHead
+        title="Services"
+        lead="Problems first. Search by name, address, server name, Backend or endpoint."
+        command={`guideway get tcproutes,udproutes,tlsroutes,backends ${scope(namespace)} -o wide`}
+      >
         <AddService />
       </PageHead>
       <Fault error={error} what="Failed to load services." />
@@ -54,7 +72,11 @@ export function ServicesPage() {
         <Card flush>
           <Listing items={entries} what="services" text={searchText} main>
             {(shown) => (
-              <Table label="Services" headings={["Service", "Address", "State", "Survives", "Trend", ...NUMERIC]} numeric={NUMERIC}>
+              <Table
+                label="Services"
+                headings={["Service", "Address", "State", "Survives", "Trend", ...NUMERIC]}
+                numeric={NUMERIC}
+              >
                 {shown.map((entry) => (
                   <Row key={entry.service.key} {...entry} />
                 ))}
@@ -81,24 +103,45 @@ function Row({ service: { name, resource, route, frontends, pool }, stats }: Ent
         <span className="small quiet">{resource.kind.replace("Route", "")}</span>
       </td>
       <td className="wraps socket">
-        {address ? <span className="mono">{address}</span> : <span className="quiet">{pool ? "in another namespace" : "not attached"}</span>}
+        {address ? (
+          <span className="mono">{address}</span>
+        ) : (
+          <span className="quiet">{pool ? "in another namespace" : "not attached"}</span>
+        )}
         {others.length > 0 && <span className="small quiet"> and {others.length} more</span>}
       </td>
       <td>
         <div className="row tight">
-          <ServingBadges state={serving(stats)} conditions={conditions.filter(({ type }) => type !== SURVIVES_NODE_LOSS)} of={name} />
+          <ServingBadges
+            state={serving(stats)}
+            conditions={conditions.filter(({ type }) => type !== SURVIVES_NODE_LOSS)}
+            of={name}
+          />
         </div>
       </td>
       <td data-label="Survives" title={survival?.message}>
         {survival?.survives === undefined ? "–" : survival.survives ? "yes" : "no"}
       </td>
       <td className="hide-phone">
-        <Spark values={history?.sessions ?? []} errors={history?.errors ?? []} width={56} label={`New sessions and errors of ${name} in the last 5 minutes`} />
+        <Spark
+          values={history?.sessions ?? []}
+          errors={history?.errors ?? []}
+          width={56}
+          label={`New sessions and errors of ${name} in the last 5 minutes`}
+        />
       </td>
-      <td className="num" data-label="Active">{count(total?.activeSessions)}</td>
-      <td className="num" data-label="Rate">{perSecond(total?.rates?.sessions)}</td>
-      <td className="num" data-label="Errors">{count(total?.errors)}</td>
-      <td className="num" data-label="Response">{percentile(total?.responseTime?.p90Microseconds)}</td>
+      <td className="num" data-label="Active">
+        {count(total?.activeSessions)}
+      </td>
+      <td className="num" data-label="Rate">
+        {perSecond(total?.rates?.sessions)}
+      </td>
+      <td className="num" data-label="Errors">
+        {count(total?.errors)}
+      </td>
+      <td className="num" data-label="Response">
+        {percentile(total?.responseTime?.p90Microseconds)}
+      </td>
     </tr>
   );
 }

@@ -15,7 +15,10 @@ const ENDPOINTS_PER_PART = 10;
 
 function inParts({ route, endpoints }: RouteStats): RouteStats[] {
   const length = Math.max(1, Math.ceil(endpoints.length / ENDPOINTS_PER_PART));
-  return Array.from({ length }, (_, part) => ({ route, endpoints: endpoints.slice(part * ENDPOINTS_PER_PART, (part + 1) * ENDPOINTS_PER_PART) }));
+  return Array.from({ length }, (_, part) => ({
+    route,
+    endpoints: endpoints.slice(part * ENDPOINTS_PER_PART, (part + 1) * ENDPOINTS_PER_PART),
+  }));
 }
 
 const SORTABLE = COLUMNS.filter((column) => column.order);
@@ -40,8 +43,17 @@ export function StatisticsPage() {
   const columns = COLUMNS.filter(({ id }) => IN_BOTH_VIEWS.includes(id) || LATENCY.includes(id) === isLatency);
   const reversed = query.has("reversed");
   const { data, error, isPending } = useRouteStats(namespace, true);
-  const routes = useMemo(() => groupByRoute(data?.items ?? [], (one, other) => (reversed ? order(other, one) : order(one, other)), search), [data, order, reversed, search]);
-  const onSort = (sort: string) => replaceQuery({ sort, view: isLatency ? "latency" : undefined, page: undefined, reversed: sort === column && !reversed ? "1" : undefined });
+  const routes = useMemo(
+    () => groupByRoute(data?.items ?? [], (one, other) => (reversed ? order(other, one) : order(one, other)), search),
+    [data, order, reversed, search],
+  );
+  const onSort = (sort: string) =>
+    replaceQuery({
+      sort,
+      view: isLatency ? "latency" : undefined,
+      page: undefined,
+      reversed: sort === column && !reversed ? "1" : undefined,
+    });
   return (
     <>
       <PageHead
@@ -49,10 +61,22 @@ export function StatisticsPage() {
         lead="Counters of all live nodes since their start. Select a failure count to see the sessions behind it."
         command={`guideway stats${within(namespace)} -o wide`}
       >
-        <Segments label="Columns" options={VIEWS} value={isLatency ? "latency" : ""} onChange={(view) => replaceQuery({ view, sort: undefined, reversed: undefined })} />
+        <Segments
+          label="Columns"
+          options={VIEWS}
+          value={isLatency ? "latency" : ""}
+          onChange={(view) => replaceQuery({ view, sort: undefined, reversed: undefined })}
+        />
       </PageHead>
       <div className="row">
-        <input className="input grow" type="search" aria-label="Search routes and endpoints" placeholder="Route or endpoint" value={search} onChange={(event) => replaceQuery({ search: event.target.value, page: undefined })} />
+        <input
+          className="input grow"
+          type="search"
+          aria-label="Search routes and endpoints"
+          placeholder="Route or endpoint"
+          value={search}
+          onChange={(event) => replaceQuery({ search: event.target.value, page: undefined })}
+        />
         <select className="input" aria-label="Sort by" value={column} onChange={(event) => onSort(event.target.value)}>
           {SORTABLE.map(({ id, title }) => (
             <option key={id} value={id}>
@@ -70,7 +94,14 @@ export function StatisticsPage() {
             <Empty title={search ? "No matching routes" : "No routes"} />
           ) : (
             <Listing items={routes.flatMap(inParts)} what="routes" size={PAGE_ROUTES} main>
-              {(shown) => <StatsTable label="Statistics" routes={shown} columns={columns} sorting={{ column, reversed, onSort }} />}
+              {(shown) => (
+                <StatsTable
+                  label="Statistics"
+                  routes={shown}
+                  columns={columns}
+                  sorting={{ column, reversed, onSort }}
+                />
+              )}
             </Listing>
           )}
         </Card>

@@ -19,7 +19,12 @@ export function AddServer({ backend }: { backend: Backend }) {
   };
   return (
     <>
-      <button type="button" className="button tiny" onClick={() => setOpened(backend)} aria-label={`Add a server to ${name}`}>
+      <button
+        type="button"
+        className="button tiny"
+        onClick={() => setOpened(backend)}
+        aria-label={`Add a server to ${name}`}
+      >
         Add a server
       </button>
       {opened && (
@@ -27,14 +32,30 @@ export function AddServer({ backend }: { backend: Backend }) {
           title={`Add a server to ${name}`}
           verb="Add"
           done={`${typed.trim()} added to ${name}`}
-          edit={added && { resource: resources.backend, object: opened, spec: { ...opened.spec, endpoints: [...opened.spec.endpoints, added] } }}
+          edit={
+            added && {
+              resource: resources.backend,
+              object: opened,
+              spec: { ...opened.spec, endpoints: [...opened.spec.endpoints, added] },
+            }
+          }
           onClose={close}
         >
           <label className="field">
             Address and port
-            <input className="input" value={typed} placeholder="e.g. 10.0.0.13:5432 or db-3=10.0.0.13:5432" onChange={(event) => setTyped(event.target.value)} autoCapitalize="none" />
+            <input
+              className="input"
+              value={typed}
+              placeholder="e.g. 10.0.0.13:5432 or db-3=10.0.0.13:5432"
+              onChange={(event) => setTyped(event.target.value)}
+              autoCapitalize="none"
+            />
           </label>
-          {!added && <p className="small quiet">Enter an IP address or a host name, a colon, and a port. An IPv6 address goes in brackets.</p>}
+          {!added && (
+            <p className="small quiet">
+              Enter an IP address or a host name, a colon, and a port. An IPv6 address goes in brackets.
+            </p>
+          )}
         </EditDialog>
       )}
     </>

@@ -15,7 +15,8 @@ export function AddService() {
 export function NoServices() {
   return (
     <Empty title="No services">
-      A service accepts connections on a port and balances them over its endpoints. {useMayExpose(useNamespace()) && <a href="#/expose">Add the first one.</a>}
+      A service accepts connections on a port and balances them over its endpoints.{" "}
+      {useMayExpose(useNamespace()) && <a href="#/expose">Add the first one.</a>}
     </Empty>
   );
 }

@@ -16,7 +16,18 @@ export function FloatingAddresses() {
   if (items.length === 0) return null;
   return (
     <Card title="Floating addresses" flush>
-      <Listing items={items} what="floating addresses" text={({ metadata, status }) => [metadata?.name, status?.pool, ...(status?.nodes ?? []), ...(status?.users ?? []).map(({ name }) => name)].join(" ")}>
+      <Listing
+        items={items}
+        what="floating addresses"
+        text={({ metadata, status }) =>
+          [
+            metadata?.name,
+            status?.pool,
+            ...(status?.nodes ?? []),
+            ...(status?.users ?? []).map(({ name }) => name),
+          ].join(" ")
+        }
+      >
         {(shown) => (
           <div className="table-box">
             <table className="table cards" aria-label="Floating addresses">
@@ -35,7 +46,11 @@ export function FloatingAddresses() {
               </thead>
               <tbody>
                 {shown.map((address) => (
-                  <Row key={address.metadata?.name} address={address} holders={holders?.[address.metadata?.name ?? ""]} />
+                  <Row
+                    key={address.metadata?.name}
+                    address={address}
+                    holders={holders?.[address.metadata?.name ?? ""]}
+                  />
                 ))}
               </tbody>
             </table>
@@ -49,7 +64,13 @@ export function FloatingAddresses() {
 /** `holders` are those that a node without a leader knows from heartbeats. */
 function Row({ address, holders }: { address: FloatingAddress; holders: string[] | undefined }) {
   const { metadata, status } = address;
-  const users = (status?.users ?? []).map((user) => (user.namespace ? `${user.kind} ${user.namespace}/${user.name}` : user.kind === "NAT" ? "NAT (source address)" : user.kind));
+  const users = (status?.users ?? []).map((user) =>
+    user.namespace
+      ? `${user.kind} ${user.namespace}/${user.name}`
+      : user.kind === "NAT"
+        ? "NAT (source address)"
+        : user.kind,
+  );
   const failed = status?.conditions?.find((condition) => condition.status !== "True");
   const move = status?.lastMove;
   return (
@@ -59,21 +80,31 @@ function Row({ address, holders }: { address: FloatingAddress; holders: string[]
       <td data-label="Used by">{users.join(", ")}</td>
       <td className="wraps" data-label="Owner">
         {(holders ?? status?.nodes)?.join(", ") || "none"}
-        {status?.home && <span className="quiet" title="The node that allocates this address’s NAT ports"> (home: {status.home})</span>}
+        {status?.home && (
+          <span className="quiet" title="The node that allocates this address’s NAT ports">
+            {" "}
+            (home: {status.home})
+          </span>
+        )}
       </td>
-      <td data-label="Last move">{move ? `${moment(move.time)}, ${move.reason}${move.from ? ` (from ${move.from})` : ""}` : "never"}
+      <td data-label="Last move">
+        {move ? `${moment(move.time)}, ${move.reason}${move.from ? ` (from ${move.from})` : ""}` : "never"}
         {move?.report && (
           <div className="small quiet">
             unserved {move.report.unservedMilliseconds ?? "?"} ms, {move.report.resumedSessions ?? 0} resumed,{" "}
             {move.report.unconfirmedSessions ? `${move.report.unconfirmedSessions} unconfirmed, ` : ""}
-            {move.report.lostConnections ?? "?"} lost{move.report.resetConnections ? `, ${move.report.resetConnections} reset` : ""}
+            {move.report.lostConnections ?? "?"} lost
+            {move.report.resetConnections ? `, ${move.report.resetConnections} reset` : ""}
           </div>
         )}
       </td>
       <td>
         {failed ? (
           <>
-            <Badge tone={failed.type === "Announced" && failed.status === "False" ? "bad" : "warn"}>{failed.reason}</Badge> <Message text={failed.message} />
+            <Badge tone={failed.type === "Announced" && failed.status === "False" ? "bad" : "warn"}>
+              {failed.reason}
+            </Badge>{" "}
+            <Message text={failed.message} />
             {status?.hook?.state === "Failed" && <div className="quiet mono">{status.hook.lastError}</div>}
           </>
         ) : (

@@ -32,11 +32,22 @@ export function useBanDialog(gateways: string[] = []) {
   const may = useMay("create", resources.ban);
   const button = (client: string) =>
     may && (
-      <button type="button" className="button tiny" disabled={client === ""} onClick={() => setAddress(client)} aria-label={`Ban ${client}`}>
+      <button
+        type="button"
+        className="button tiny"
+        disabled={client === ""}
+        onClick={() => setAddress(client)}
+        aria-label={`Ban ${client}`}
+      >
         Ban…
       </button>
     );
-  return { button, dialog: address && <BanDialog address={address} gateways={[...new Set(gateways)]} onClose={() => setAddress(undefined)} /> };
+  return {
+    button,
+    dialog: address && (
+      <BanDialog address={address} gateways={[...new Set(gateways)]} onClose={() => setAddress(undefined)} />
+    ),
+  };
 }
 
 function BanDialog({ address, gateways = [], onClose }: { address: string; gateways?: string[]; onClose: () => void }) {
@@ -49,7 +60,12 @@ function BanDialog({ address, gateways = [], onClose }: { address: string; gatew
     apiVersion: apiVersion(resources.ban),
     kind: resources.ban.kind,
     metadata: { generateName: `dashboard-${address.toLowerCase().replace(/[^0-9a-f]/g, "-")}-` },
-    spec: { cidrs: [address], closeSessions, ...(!everywhere && { gateways: references }), ...(seconds > 0 && { until: new Date(Date.now() + seconds * 1000).toISOString() }) },
+    spec: {
+      cidrs: [address],
+      closeSessions,
+      ...(!everywhere && { gateways: references }),
+      ...(seconds > 0 && { until: new Date(Date.now() + seconds * 1000).toISOString() }),
+    },
   });
   const sessions = closeSessions ? "Its open sessions are closed with the reason banned." : "Its open sessions stay.";
   return (
@@ -58,7 +74,9 @@ function BanDialog({ address, gateways = [], onClose }: { address: string; gatew
       verb="Confirm ban"
       danger
       dryKey={["ban", address, seconds, closeSessions, everywhere]}
-      dry={(signal) => ask(collection(resources.ban), { method: "POST", body: manifest(), query: { dryRun: "All" }, signal })}
+      dry={(signal) =>
+        ask(collection(resources.ban), { method: "POST", body: manifest(), query: { dryRun: "All" }, signal })
+      }
       act={() => ask(collection(resources.ban), { method: "POST", body: manifest() })}
       done={`Banned ${address}`}
       quiet={`${everywhere ? "Every Gateway" : `Every listener of ${gateways.join(", ")}`} refuses new sessions from ${address}. ${sessions}`}

@@ -18,8 +18,10 @@ import { Table } from "./table";
 const MAX_NAMED = 3;
 const SERVICE_PAGE_SIZE = 5;
 
-const gatewaysOf = ({ spec }: Ban): string[] => (spec.gateways ?? []).map(({ namespace, name }) => `${namespace}/${name}`);
-const clientsOf = ({ spec: { cidrs } }: Ban): string => cidrs.slice(0, MAX_NAMED).join(", ") + (cidrs.length > MAX_NAMED ? ` and ${cidrs.length - MAX_NAMED} more` : "");
+const gatewaysOf = ({ spec }: Ban): string[] =>
+  (spec.gateways ?? []).map(({ namespace, name }) => `${namespace}/${name}`);
+const clientsOf = ({ spec: { cidrs } }: Ban): string =>
+  cidrs.slice(0, MAX_NAMED).join(", ") + (cidrs.length > MAX_NAMED ? ` and ${cidrs.length - MAX_NAMED} more` : "");
 const searchText = (ban: Ban): string => [ban.metadata.name, ...gatewaysOf(ban), ban.spec.cidrs.join(" ")].join(" ");
 
 /** With `gateways`, only the Bans that apply to one of them, and nothing for a role that may not list Bans. */
@@ -30,11 +32,19 @@ export function Bans({ gateways }: { gateways?: string[] }) {
   const { button, dialog } = useBanDialog(gateways?.filter((key) => !key.includes(":")));
   const mayLift = useMay("delete", resources.ban);
   if (gateways && state === "refused") return null;
-  const bans = items.filter((ban) => !gateways || gatewaysOf(ban).length === 0 || gatewaysOf(ban).some((key) => gateways.includes(key)));
+  const bans = items.filter(
+    (ban) => !gateways || gatewaysOf(ban).length === 0 || gatewaysOf(ban).some((key) => gateways.includes(key)),
+  );
   const add = button(address.trim());
   const form = add && (
     <>
-      <input className="input" aria-label="Address or CIDR to ban" placeholder="Address or CIDR" value={address} onChange={(event) => setAddress(event.target.value)} />
+      <input
+        className="input"
+        aria-label="Address or CIDR to ban"
+        placeholder="Address or CIDR"
+        value={address}
+        onChange={(event) => setAddress(event.target.value)}
+      />
       {add}
     </>
   );
@@ -44,7 +54,13 @@ export function Bans({ gateways }: { gateways?: string[] }) {
       {state === "loading" && !error && <Loading what="Bans" />}
       {state === "live" && bans.length === 0 && <p className="none quiet">No client is banned.</p>}
       {bans.length > 0 && (
-        <Listing items={bans} what="bans" text={searchText} covers={({ spec }, word) => spec.cidrs.some((cidr) => holds(cidr, word))} {...(gateways ? { size: SERVICE_PAGE_SIZE } : { main: true })}>
+        <Listing
+          items={bans}
+          what="bans"
+          text={searchText}
+          covers={({ spec }, word) => spec.cidrs.some((cidr) => holds(cidr, word))}
+          {...(gateways ? { size: SERVICE_PAGE_SIZE } : { main: true })}
+        >
           {(shown) => (
             <Table label="Banned clients" headings={["Clients", "Gateways", "Until", ""]}>
               {shown.map((ban) => (
@@ -54,7 +70,12 @@ export function Bans({ gateways }: { gateways?: string[] }) {
                   <td data-label="Until">{ban.spec.until ? moment(ban.spec.until) : "no end"}</td>
                   <td className="num">
                     {mayLift && (
-                      <button type="button" className="button tiny" onClick={() => setLifted(ban)} aria-label={`Lift the ban of ${clientsOf(ban)}`}>
+                      <button
+                        type="button"
+                        className="button tiny"
+                        onClick={() => setLifted(ban)}
+                        aria-label={`Lift the ban of ${clientsOf(ban)}`}
+                      >
                         Lift…
                       </button>
                     )}

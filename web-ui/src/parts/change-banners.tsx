@@ -16,7 +16,13 @@ export function ChangeBanners() {
   const client = useQueryClient();
   const { revisions, receivedAt } = useUnconfirmed();
   const all = useStore(notices);
-  useEffect(() => changeCount.subscribe(() => ["revisions", "list"].forEach((key) => void client.invalidateQueries({ queryKey: [key] }))), [client]);
+  useEffect(
+    () =>
+      changeCount.subscribe(() =>
+        ["revisions", "list"].forEach((key) => void client.invalidateQueries({ queryKey: [key] })),
+      ),
+    [client],
+  );
   return (
     <>
       {revisions.length + all.length > 0 && (
@@ -25,7 +31,11 @@ export function ChangeBanners() {
             <Countdown key={numberOf(revision)} revision={revision} receivedAt={receivedAt} />
           ))}
           {all.map((notice, index) => (
-            <Result key={all.length - index} notice={notice} hasCountdown={revisions.some((revision) => numberOf(revision) === notice.revision)} />
+            <Result
+              key={all.length - index}
+              notice={notice}
+              hasCountdown={revisions.some((revision) => numberOf(revision) === notice.revision)}
+            />
           ))}
         </section>
       )}
@@ -48,9 +58,15 @@ function Countdown({ revision, receivedAt }: { revision: Revision; receivedAt: n
     <div className={message ? "banner bad" : "banner info"}>
       <div className="grow">
         <strong role="alert">Revision {number} awaits confirmation.</strong>{" "}
-        <span role="timer">{seconds > 0 ? `The cluster rolls it back in ${duration(seconds)}.` : "Its rollback is due."}</span>
+        <span role="timer">
+          {seconds > 0 ? `The cluster rolls it back in ${duration(seconds)}.` : "Its rollback is due."}
+        </span>
         <div className="small">{summaryOf(revision)}</div>
-        {message && <div role="alert">The automatic rollback failed: <Message text={message} /></div>}
+        {message && (
+          <div role="alert">
+            The automatic rollback failed: <Message text={message} />
+          </div>
+        )}
       </div>
       {mayWrite && <UndoButton revision={number} />}
       {mayWrite && <ConfirmButton revision={number} />}

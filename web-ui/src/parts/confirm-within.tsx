@@ -23,7 +23,12 @@ export function ConfirmWithin({ value, onChange, replaces }: Props) {
           ))}
         </select>
       </label>
-      {replaces && <p className="said">This edit removes fields that another writer set, so it replaces the object, without a rollout check or automatic rollback. History can undo it.</p>}
+      {replaces && (
+        <p className="said">
+          This edit removes fields that another writer set, so it replaces the object, without a rollout check or
+          automatic rollback. History can undo it.
+        </p>
+      )}
     </div>
   );
 }

@@ -22,10 +22,23 @@ export interface Band {
   isIdle: boolean;
 }
 
-export function Diagram({ label, rows, bands, children }: { label: string; rows: number; bands: Band[]; children: ReactNode }) {
+export function Diagram({
+  label,
+  rows,
+  bands,
+  children,
+}: {
+  label: string;
+  rows: number;
+  bands: Band[];
+  children: ReactNode;
+}) {
   const largest = Math.max(...bands.map(({ value }) => value));
   return (
-    <div className="flow" style={{ "--rows": rows, "--box": `${BOX_PERCENT}%`, "--step": `${STEP_PERCENT}%` } as CSSProperties}>
+    <div
+      className="flow"
+      style={{ "--rows": rows, "--box": `${BOX_PERCENT}%`, "--step": `${STEP_PERCENT}%` } as CSSProperties}
+    >
       <svg viewBox={`0 0 100 ${rows}`} preserveAspectRatio="none" aria-hidden="true">
         {bands.map((band) => (
           <Curve key={`${band.from.key} ${band.to.key}`} band={band} largest={largest} />
@@ -41,13 +54,36 @@ function Curve({ band: { from, to, value, tone, isIdle }, largest }: { band: Ban
   const middle = (left + right) / 2;
   const [start, end] = [from.row + 0.5, to.row + 0.5];
   const width = value > 0 ? Math.max(MIN_BAND_PX, (MAX_BAND_PX * value) / largest) : MIN_BAND_PX;
-  return <path className={tone} d={`M${left},${start} C${middle},${start} ${middle},${end} ${right},${end}`} strokeWidth={width} strokeDasharray={isIdle ? "4 4" : undefined} />;
+  return (
+    <path
+      className={tone}
+      d={`M${left},${start} C${middle},${start} ${middle},${end} ${right},${end}`}
+      strokeWidth={width}
+      strokeDasharray={isIdle ? "4 4" : undefined}
+    />
+  );
 }
 
 /** `indent` is the box's depth in the list that replaces the columns on a narrow screen. */
-export function DiagramBox({ at, tone, label, indent = at.column, children }: { at: Position; tone: string; label: string; indent?: number; children: ReactNode }) {
+export function DiagramBox({
+  at,
+  tone,
+  label,
+  indent = at.column,
+  children,
+}: {
+  at: Position;
+  tone: string;
+  label: string;
+  indent?: number;
+  children: ReactNode;
+}) {
   return (
-    <li className={tone} style={{ "--column": at.column, "--row": at.row, "--indent": indent } as CSSProperties} aria-label={label}>
+    <li
+      className={tone}
+      style={{ "--column": at.column, "--row": at.row, "--indent": indent } as CSSProperties}
+      aria-label={label}
+    >
       {children}
     </li>
   );

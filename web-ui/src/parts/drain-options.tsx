@@ -31,11 +31,16 @@ export function useDrainOptions(target: "endpoint" | "node"): DrainOptions {
         <>
           <label className="row">
             Idle time
-            <input className="input" value={idle} onChange={(event) => setIdle(event.target.value)} autoCapitalize="none" />
+            <input
+              className="input"
+              value={idle}
+              onChange={(event) => setIdle(event.target.value)}
+              autoCapitalize="none"
+            />
           </label>
           <p className="small quiet">
-            A connection is closed once the server has answered and nothing has passed for this long. An open transaction looks idle too. DirectReturn
-            connections stay open, because their replies pass no node.
+            A connection is closed once the server has answered and nothing has passed for this long. An open
+            transaction looks idle too. DirectReturn connections stay open, because their replies pass no node.
           </p>
         </>
       )}

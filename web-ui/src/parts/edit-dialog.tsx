@@ -53,13 +53,24 @@ export function EditDialog({ title, verb, done, edit, onClose, children }: EditD
     mutationFn: async () => apply(...(await planned()), { ...EDITOR, confirmWithin }),
     onSuccess: (result) => reportWrite(done, result),
   });
-  const tried = useQuery({ queryKey: id, enabled: settled !== "null", gcTime: 0, retry: false, queryFn: async ({ signal }) => attempt(...(await planned()), signal) });
+  const tried = useQuery({
+    queryKey: id,
+    enabled: settled !== "null",
+    gcTime: 0,
+    retry: false,
+    queryFn: async ({ signal }) => attempt(...(await planned()), signal),
+  });
   const footer = (
     <>
       <button type="button" className="button" onClick={onClose}>
         Cancel
       </button>
-      <button type="button" className={tried.data?.losses?.length ? "button danger" : "button primary"} disabled={settled !== typed || !tried.isSuccess || write.isPending} onClick={() => write.mutate(undefined, { onSuccess: onClose })}>
+      <button
+        type="button"
+        className={tried.data?.losses?.length ? "button danger" : "button primary"}
+        disabled={settled !== typed || !tried.isSuccess || write.isPending}
+        onClick={() => write.mutate(undefined, { onSuccess: onClose })}
+      >
         {write.isPending ? "Saving…" : verb}
       </button>
     </>

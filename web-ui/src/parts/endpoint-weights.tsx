@@ -15,7 +15,12 @@ export function EndpointWeights({ backend }: { backend: Backend }) {
   if (!useMay("patch", resources.backend, backend.metadata.namespace)) return null;
   return (
     <>
-      <button type="button" className="button tiny" onClick={() => setOpened(backend)} aria-label={`Endpoint weights of ${backend.metadata.name}`}>
+      <button
+        type="button"
+        className="button tiny"
+        onClick={() => setOpened(backend)}
+        aria-label={`Endpoint weights of ${backend.metadata.name}`}
+      >
         Endpoint weights…
       </button>
       {opened && <WeightsForm backend={opened} onClose={() => setOpened(undefined)} />}
@@ -26,21 +31,40 @@ export function EndpointWeights({ backend }: { backend: Backend }) {
 function WeightsForm({ backend, onClose }: { backend: Backend; onClose: () => void }) {
   const { metadata, spec } = backend;
   const [weights, setWeights] = useState(spec.endpoints.map(({ weight = 1 }) => String(weight)));
-  const fields = spec.endpoints.map(({ ip, hostname, srv, port = 0 }, index) => ({ index, name: srv?.name ?? socket(ip ?? hostname ?? "", port) }));
+  const fields = spec.endpoints.map(({ ip, hostname, srv, port = 0 }, index) => ({
+    index,
+    name: srv?.name ?? socket(ip ?? hostname ?? "", port),
+  }));
   const isValid = weights.every((weight) => /^\d+$/.test(weight));
   const isChanged = spec.endpoints.some(({ weight = 1 }, index) => weight !== Number(weights[index]));
   const endpoints = spec.endpoints.map((one, index) => ({ ...one, weight: Number(weights[index]) }));
-  const edit = isValid && isChanged ? { resource: resources.backend, object: backend as Thing, spec: { ...spec, endpoints } } : undefined;
+  const edit =
+    isValid && isChanged
+      ? { resource: resources.backend, object: backend as Thing, spec: { ...spec, endpoints } }
+      : undefined;
   return (
-    <EditDialog title={`Endpoint weights of ${metadata.name}`} verb="Save weights" done={`Endpoint weights of ${metadata.name} updated`} edit={edit} onClose={onClose}>
-      <p className="quiet">Endpoints share the Backend’s new sessions in proportion to their weights, in every service that uses it.</p>
+    <EditDialog
+      title={`Endpoint weights of ${metadata.name}`}
+      verb="Save weights"
+      done={`Endpoint weights of ${metadata.name} updated`}
+      edit={edit}
+      onClose={onClose}
+    >
+      <p className="quiet">
+        Endpoints share the Backend’s new sessions in proportion to their weights, in every service that uses it.
+      </p>
       <Listing items={fields} what="endpoints" text={({ name }) => name} size={PAGE_SIZE}>
         {(shown) => (
           <div className="spec-fields">
             {shown.map(({ index, name }) => (
               <label key={index} className="field message">
                 {name}
-                <input className="input" inputMode="numeric" value={weights[index]} onChange={(event) => setWeights(weights.with(index, event.target.value))} />
+                <input
+                  className="input"
+                  inputMode="numeric"
+                  value={weights[index]}
+                  onChange={(event) => setWeights(weights.with(index, event.target.value))}
+                />
               </label>
             ))}
           </div>

@@ -13,11 +13,22 @@ const COLUMNS = ["Listener", "Route", "Endpoint"];
 
 /** `labelOf` names a listener by its address. */
 export function FlowDiagram({ flow, labelOf }: { flow: Flow; labelOf: (key: string) => string }) {
-  const bands = flow.links.map(({ from, to, value }) => ({ from, to, value, tone: serving(from.stats).tone === "bad" ? "bad" : serving(to.stats).tone, isIdle: isIdle(from.stats) || isIdle(to.stats) }));
+  const bands = flow.links.map(({ from, to, value }) => ({
+    from,
+    to,
+    value,
+    tone: serving(from.stats).tone === "bad" ? "bad" : serving(to.stats).tone,
+    isIdle: isIdle(from.stats) || isIdle(to.stats),
+  }));
   return (
     <Diagram label="Listeners, routes and endpoints" rows={flow.rows} bands={bands}>
       {flow.nodes.map((node) => (
-        <Box key={node.key} node={node} name={node.stats.spec?.listener ? labelOf(node.key) : nameOf(node.stats)} isRoot={!flow.links.some(({ to }) => to === node)} />
+        <Box
+          key={node.key}
+          node={node}
+          name={node.stats.spec?.listener ? labelOf(node.key) : nameOf(node.stats)}
+          isRoot={!flow.links.some(({ to }) => to === node)}
+        />
       ))}
     </Diagram>
   );
@@ -34,7 +45,9 @@ function Box({ node, name, isRoot }: { node: FlowNode; name: string; isRoot: boo
         <a className="name" href={sessionsOf(stats)} title={name}>
           {name}
         </a>
-        {stats.spec?.scope === "Route" && <span className="small quiet">{stats.spec.routeKind?.replace("Route", "")}</span>}
+        {stats.spec?.scope === "Route" && (
+          <span className="small quiet">{stats.spec.routeKind?.replace("Route", "")}</span>
+        )}
         {state.tone !== "good" && (
           <Badge tone={state.tone} title={problems.map(({ message }) => plainText(message)).join("\n")}>
             {state.text}
@@ -43,7 +56,8 @@ function Box({ node, name, isRoot }: { node: FlowNode; name: string; isRoot: boo
       </div>
       <div className="small">
         <span className="rates quiet">
-          {perSecond(total?.rates?.sessions ?? 0)} · {rate(throughput(stats))} · {count(total?.activeSessions ?? 0)} active
+          {perSecond(total?.rates?.sessions ?? 0)} · {rate(throughput(stats))} · {count(total?.activeSessions ?? 0)}{" "}
+          active
         </span>
         {errors && (
           <a className="errors" href={formatPlace(["closed"], sessionsBehind(stats, "errors"))}>

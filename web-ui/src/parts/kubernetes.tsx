@@ -48,13 +48,16 @@ function Row({ source: { metadata, spec, status } }: { source: KubernetesSource 
       <td className="mono">{metadata?.name}</td>
       <td>{spec.endpoints}</td>
       <td>{status?.objects ?? 0}</td>
-      <td>{stale ? `not synced since ${moment(stale.lastTransitionTime)}` : `${String(status?.lagMilliseconds ?? 0)} ms`}</td>
+      <td>
+        {stale ? `not synced since ${moment(stale.lastTransitionTime)}` : `${String(status?.lagMilliseconds ?? 0)} ms`}
+      </td>
       <td>
         {conditions.length === 0 && <Badge>pending</Badge>}
         {conditions.length > 0 && failed.length === 0 && <Badge tone="good">synced</Badge>}
         {failed.map((condition) => (
           <div key={condition.type}>
-            <Badge tone={condition.type === "Connected" ? "bad" : "warn"}>{condition.reason}</Badge> <Message text={condition.message} />
+            <Badge tone={condition.type === "Connected" ? "bad" : "warn"}>{condition.reason}</Badge>{" "}
+            <Message text={condition.message} />
           </div>
         ))}
       </td>

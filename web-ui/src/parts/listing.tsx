@@ -25,23 +25,48 @@ export function Listing<T>({ items, what, text, covers, size = PAGE_SIZE, main =
   const { query } = usePlace();
   const [local, setLocal] = useState({ search: "", page: 1 });
   const wanted = main ? { search: query.get("search") ?? "", page: Number(query.get("page")) } : local;
-  const show = (search: string, page: number) => (main ? replaceQuery({ search, page: page > 1 ? String(page) : undefined }) : setLocal({ search, page }));
-  const { items: shown, page, pages, matches } = pageOf(text ? searched(items, wanted.search, text, covers) : items, wanted.page, size);
+  const show = (search: string, page: number) =>
+    main ? replaceQuery({ search, page: page > 1 ? String(page) : undefined }) : setLocal({ search, page });
+  const {
+    items: shown,
+    page,
+    pages,
+    matches,
+  } = pageOf(text ? searched(items, wanted.search, text, covers) : items, wanted.page, size);
   const hasSearch = text && (main || items.length > size || wanted.search !== "");
   return (
     <>
       {(hasSearch || pages > 1) && (
         <div className="listing-bar">
-          {hasSearch && <input className="input" type="search" aria-label={`Search ${what}`} placeholder={`Search ${what}`} value={wanted.search} onChange={(event) => show(event.target.value, 1)} />}
+          {hasSearch && (
+            <input
+              className="input"
+              type="search"
+              aria-label={`Search ${what}`}
+              placeholder={`Search ${what}`}
+              value={wanted.search}
+              onChange={(event) => show(event.target.value, 1)}
+            />
+          )}
           {pages > 1 && (
             <div className="row" role="group" aria-label={`Pages of ${what}`}>
               <span className="small quiet">
                 {count((page - 1) * size + 1)}–{count((page - 1) * size + shown.length)} of {count(matches)}
               </span>
-              <button type="button" className="button" disabled={page === 1} onClick={() => show(wanted.search, page - 1)}>
+              <button
+                type="button"
+                className="button"
+                disabled={page === 1}
+                onClick={() => show(wanted.search, page - 1)}
+              >
                 Previous
               </button>
-              <button type="button" className="button" disabled={page === pages} onClick={() => show(wanted.search, page + 1)}>
+              <button
+                type="button"
+                className="button"
+                disabled={page === pages}
+                onClick={() => show(wanted.search, page + 1)}
+              >
                 Next
               </button>
             </div>

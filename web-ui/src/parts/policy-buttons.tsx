@@ -14,7 +14,15 @@ import { PolicyEditor } from "./policy-editor";
 import { SettingsTable } from "./settings-in-force";
 
 /** `within` is a Gateway or a route; without it, a form offers every target. It opens with the first that is `preferred`, or else the first. */
-export function PolicyButtons({ forms, within, preferred = () => true }: { forms: FormName[]; within?: Thing; preferred?: (target: Target) => boolean }) {
+export function PolicyButtons({
+  forms,
+  within,
+  preferred = () => true,
+}: {
+  forms: FormName[];
+  within?: Thing;
+  preferred?: (target: Target) => boolean;
+}) {
   const [open, setOpen] = useState<FormName>();
   const chosen = useNamespace();
   const { name, namespace = chosen } = within?.metadata ?? {};
@@ -24,18 +32,38 @@ export function PolicyButtons({ forms, within, preferred = () => true }: { forms
   const may = { health: backend || route, limits: client, acl: client, forwarding: route, standby: backend };
   return (
     <>
-      {forms.filter((form) => may[form]).map((form) => (
-        <button key={form} type="button" className={within ? "button tiny" : "button"} onClick={() => setOpen(form)} aria-label={within && `${FORMS[form].title} of ${namespace}/${name}`}>
-          {FORMS[form].title}…
-        </button>
-      ))}
+      {forms
+        .filter((form) => may[form])
+        .map((form) => (
+          <button
+            key={form}
+            type="button"
+            className={within ? "button tiny" : "button"}
+            onClick={() => setOpen(form)}
+            aria-label={within && `${FORMS[form].title} of ${namespace}/${name}`}
+          >
+            {FORMS[form].title}…
+          </button>
+        ))}
       {open && <PolicyDialog form={open} within={within} preferred={preferred} onClose={() => setOpen(undefined)} />}
     </>
   );
 }
 
-function PolicyDialog({ form, within, preferred, onClose }: { form: FormName; within: Thing | undefined; preferred: (target: Target) => boolean; onClose: () => void }) {
-  const policies = useObjects<Configured>(form === "acl" || form === "limits" ? resources.clientTrafficPolicy : resources.backendTrafficPolicy);
+function PolicyDialog({
+  form,
+  within,
+  preferred,
+  onClose,
+}: {
+  form: FormName;
+  within: Thing | undefined;
+  preferred: (target: Target) => boolean;
+  onClose: () => void;
+}) {
+  const policies = useObjects<Configured>(
+    form === "acl" || form === "limits" ? resources.clientTrafficPolicy : resources.backendTrafficPolicy,
+  );
   const lists = [
     policies,
     useObjects<Configured>(resources.gateway),
@@ -51,11 +79,13 @@ function PolicyDialog({ form, within, preferred, onClose }: { form: FormName; wi
   const targets = targetsOf(form, all, within);
   const isLoading = isPending || lists.some(({ state }) => state === "loading");
   // Without the policies, the form could create one that conflicts with them.
-  if (chosen === undefined && !isLoading && !policies.error && targets[0]) setChosen(describe(targets.find(preferred) ?? targets[0]));
+  if (chosen === undefined && !isLoading && !policies.error && targets[0])
+    setChosen(describe(targets.find(preferred) ?? targets[0]));
   const target = targets.find((one) => describe(one) === chosen);
   const isBackend = target?.kind === "Backend";
   const effective = useEffectivePolicy(isBackend ? undefined : target);
-  const edit = target && (isBackend || effective.data) && editOf(form, target, all, effective.data?.policiesAddUp ?? true);
+  const edit =
+    target && (isBackend || effective.data) && editOf(form, target, all, effective.data?.policiesAddUp ?? true);
   if (!edit) {
     const error = lists.find((list) => list.error)?.error ?? effective.error ?? undefined;
     const close = (
@@ -66,16 +96,37 @@ function PolicyDialog({ form, within, preferred, onClose }: { form: FormName; wi
     return (
       <Dialog wide title={FORMS[form].title} onClose={onClose} footer={close}>
         <Fault error={error} what="Failed to load the configuration." />
-        {!error && (isLoading || effective.isLoading ? <Loading what="the configuration" /> : <Empty title="No target">{form === "standby" && "Standby endpoints need a Backend; a Service has none."}</Empty>)}
+        {!error &&
+          (isLoading || effective.isLoading ? (
+            <Loading what="the configuration" />
+          ) : (
+            <Empty title="No target">
+              {form === "standby" && "Standby endpoints need a Backend; a Service has none."}
+            </Empty>
+          ))}
       </Dialog>
     );
   }
   const routes = (form === "acl" || form === "limits") && routesAt(services, target);
-  const notes = routes && routes.length > 1 ? [...edit.notes, `This applies to several services: ${routes.join(", ")}.`] : edit.notes;
-  const own = describe({ kind: edit.resource.kind, namespace: edit.object.metadata?.namespace, name: edit.object.metadata?.name });
-  const others = effective.data?.settings?.filter(({ field = "", source }) => edits(form, field) && source !== own) ?? [];
+  const notes =
+    routes && routes.length > 1
+      ? [...edit.notes, `This applies to several services: ${routes.join(", ")}.`]
+      : edit.notes;
+  const own = describe({
+    kind: edit.resource.kind,
+    namespace: edit.object.metadata?.namespace,
+    name: edit.object.metadata?.name,
+  });
+  const others =
+    effective.data?.settings?.filter(({ field = "", source }) => edits(form, field) && source !== own) ?? [];
   return (
-    <PolicyEditor key={chosen} form={form} edit={{ ...edit, notes }} others={others.length > 0 && <SettingsTable settings={others} />} onClose={onClose}>
+    <PolicyEditor
+      key={chosen}
+      form={form}
+      edit={{ ...edit, notes }}
+      others={others.length > 0 && <SettingsTable settings={others} />}
+      onClose={onClose}
+    >
       <label className="row target">
         Applies to
         <select className="input" value={chosen} onChange={(event) => setChosen(event.target.value)}>
@@ -90,6 +141,10 @@ function PolicyDialog({ form, within, preferred, onClose }: { form: FormName; wi
 
 /** The services behind a Gateway, or behind one of its listeners. */
 function routesAt(services: Service[], { namespace, name, sectionName }: Target): string[] {
-  const isAt = ({ frontends }: Service) => frontends.some(({ gateway, listener }) => gateway.key === `${namespace}/${name}` && (!sectionName || listener.name === sectionName));
+  const isAt = ({ frontends }: Service) =>
+    frontends.some(
+      ({ gateway, listener }) =>
+        gateway.key === `${namespace}/${name}` && (!sectionName || listener.name === sectionName),
+    );
   return [...new Set(services.filter(isAt).map((service) => service.name))];
 }

@@ -15,7 +15,19 @@ import { SpecField } from "./spec-field";
 const DEBOUNCE_MS = 400;
 
 /** `children` selects the target, and `others` shows the form's settings that come from other objects. */
-export function PolicyEditor({ form, edit, others, onClose, children }: { form: FormName; edit: Edit; others: ReactNode; onClose: () => void; children: ReactNode }) {
+export function PolicyEditor({
+  form,
+  edit,
+  others,
+  onClose,
+  children,
+}: {
+  form: FormName;
+  edit: Edit;
+  others: ReactNode;
+  onClose: () => void;
+  children: ReactNode;
+}) {
   const { title, lead, fields } = FORMS[form];
   // The object as it was at first, so that a concurrent change is a conflict and is not overwritten.
   const [{ resource, object, notes }] = useState(edit);
@@ -31,7 +43,13 @@ export function PolicyEditor({ form, edit, others, onClose, children }: { form: 
   const namespace = part.namespace ?? "";
   const enabled = Object.keys(errors).length === 0 && JSON.stringify(spec) !== JSON.stringify(object.spec);
   const id = ["policy", part.key, settled];
-  const tried = useQuery({ queryKey: id, enabled, gcTime: 0, retry: false, queryFn: ({ signal }) => attempt([part], namespace, edited, signal) });
+  const tried = useQuery({
+    queryKey: id,
+    enabled,
+    gcTime: 0,
+    retry: false,
+    queryFn: ({ signal }) => attempt([part], namespace, edited, signal),
+  });
   const write = useMutation({
     mutationFn: () => apply([part], namespace, edited, { ...EDITOR, confirmWithin }),
     onSuccess: (result) => reportWrite(`${part.key} saved`, result),
@@ -41,7 +59,12 @@ export function PolicyEditor({ form, edit, others, onClose, children }: { form: 
       <button type="button" className="button" onClick={onClose}>
         Cancel
       </button>
-      <button type="button" className={tried.data?.losses?.length ? "button danger" : "button primary"} disabled={settled !== values || !tried.isSuccess || write.isPending} onClick={() => write.mutate(undefined, { onSuccess: onClose })}>
+      <button
+        type="button"
+        className={tried.data?.losses?.length ? "button danger" : "button primary"}
+        disabled={settled !== values || !tried.isSuccess || write.isPending}
+        onClick={() => write.mutate(undefined, { onSuccess: onClose })}
+      >
         {write.isPending ? "Saving…" : "Save"}
       </button>
     </>
@@ -59,7 +82,13 @@ export function PolicyEditor({ form, edit, others, onClose, children }: { form: 
       {others}
       <div className="spec-fields">
         {shownFields(fields, values).map((field) => (
-          <SpecField key={field.label} field={field} value={values[field.label] ?? ""} error={errors[field.label]} onChange={(value) => setValues({ ...values, [field.label]: value })} />
+          <SpecField
+            key={field.label}
+            field={field}
+            value={values[field.label] ?? ""}
+            error={errors[field.label]}
+            onChange={(value) => setValues({ ...values, [field.label]: value })}
+          />
         ))}
       </div>
       <ConfirmWithin value={confirmWithin} onChange={setConfirmWithin} replaces={tried.data?.replaces} />

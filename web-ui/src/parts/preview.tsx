@@ -24,15 +24,35 @@ export function Preview({ attempt, id, onDeleted }: { attempt: Attempt; id: unkn
   });
   return (
     <>
-      {changes.length > 0 && <Blast warnings={[...rejections(changes), ...attempt.warnings]} losses={attempt.losses} pending={false} quiet="No impact on active sessions." />}
+      {changes.length > 0 && (
+        <Blast
+          warnings={[...rejections(changes), ...attempt.warnings]}
+          losses={attempt.losses}
+          pending={false}
+          quiet="No impact on active sessions."
+        />
+      )}
       <Listing items={ordered} what="objects" text={(one) => `${one.part.key} ${one.is}`} size={DIFFS_PER_PAGE}>
         {(shown) =>
           shown.map((one) => (
             <div key={one.part.key} className="stack tight">
               <div className="row">
                 <strong className="grow">{one.part.key}</strong>
-                <Badge tone={one.is === "same" ? "plain" : one.is === "new" ? "good" : one.is === "deleted" ? "warn" : "info"}>{one.is}</Badge>
-                {onDeleted && one.is !== "new" && <Delete resource={one.part.resource} name={one.part.name} namespace={one.part.namespace} onDeleted={onDeleted} />}
+                <Badge
+                  tone={
+                    one.is === "same" ? "plain" : one.is === "new" ? "good" : one.is === "deleted" ? "warn" : "info"
+                  }
+                >
+                  {one.is}
+                </Badge>
+                {onDeleted && one.is !== "new" && (
+                  <Delete
+                    resource={one.part.resource}
+                    name={one.part.name}
+                    namespace={one.part.namespace}
+                    onDeleted={onDeleted}
+                  />
+                )}
               </div>
               {one.is !== "same" && <Difference lines={one.lines} of={one.part.key} />}
               {tables.data?.get(one.part.key)?.map((pool) => (

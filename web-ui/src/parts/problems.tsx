@@ -20,13 +20,29 @@ const MAX_NAMED = 3;
 const TONES = { Critical: "bad", Error: "bad", Warning: "", Info: "info" };
 
 /** The pages of the kinds that have no link of their own. */
-const PAGES: Record<string, string | undefined> = { Drain: "drains", Secret: "certificates", ConfigMap: "certificates", ACMECertificate: "certificates", Gateway: "gateways", ListenerSet: "gateways", Endpoint: "health" };
+const PAGES: Record<string, string | undefined> = {
+  Drain: "drains",
+  Secret: "certificates",
+  ConfigMap: "certificates",
+  ACMECertificate: "certificates",
+  Gateway: "gateways",
+  ListenerSet: "gateways",
+  Endpoint: "health",
+};
 
 /** The problems of the selected namespace. Those of nodes and addresses concern every namespace, so whoever may see them gets them too. */
 export function useProblems(): { problems: Problem[] | undefined; error: Error | null } {
   const selected = useNamespace();
-  const { data, error } = usePolledList<Problem>(resources.problem, useMay("list", resources.problem) ? undefined : selected);
-  return { problems: data?.items.filter(({ metadata }) => !selected || !metadata?.namespace || metadata.namespace === selected), error };
+  const { data, error } = usePolledList<Problem>(
+    resources.problem,
+    useMay("list", resources.problem) ? undefined : selected,
+  );
+  return {
+    problems: data?.items.filter(
+      ({ metadata }) => !selected || !metadata?.namespace || metadata.namespace === selected,
+    ),
+    error,
+  };
 }
 
 /** One row for each cause, with the problems of all objects that have it. */
@@ -42,7 +58,10 @@ function byCause(problems: Problem[]): Problem[][] {
 }
 
 /** The name of what has a problem, and the page with its details. */
-function subjectOf({ object, reason, revision }: Problem, labelOf: (listener: string) => string): { name: string; href: string } {
+function subjectOf(
+  { object, reason, revision }: Problem,
+  labelOf: (listener: string) => string,
+): { name: string; href: string } {
   const { kind = "", namespace, name = "" } = object ?? {};
   const qualified = namespace && kind !== "Namespace" ? `${namespace}/${name}` : name;
   const label = `${kind} ${kind === "Listener" ? labelOf(qualified) : qualified}`.trim();
@@ -50,7 +69,10 @@ function subjectOf({ object, reason, revision }: Problem, labelOf: (listener: st
   if (kind === "Listener") return { name: label, href: formatPlace(["gateways"], { search: qualified }) };
   if (revision) return { name: label, href: formatPlace(["history"], { search: String(revision) }) };
   const page = PAGES[kind];
-  return { name: label, href: page ? formatPlace([page], { search: name }) : reason === "AllClientsBanned" ? "#/bans" : "#/cluster" };
+  return {
+    name: label,
+    href: page ? formatPlace([page], { search: name }) : reason === "AllClientsBanned" ? "#/bans" : "#/cluster",
+  };
 }
 
 /** Renders nothing without problems. `kinds` narrows the list to the cluster's objects of those kinds. */
@@ -63,7 +85,12 @@ export function Problems({ kinds }: { kinds?: string[] }) {
       <Fault error={error} what="Failed to check for problems." />
       {problems.length > 0 && (
         <Card title={counted(problems.length, "problem")}>
-          <Listing items={byCause(problems)} what="problems" text={(row) => row.flatMap((one) => [one.reason, one.cause, subjectOf(one, labelOf).name]).join(" ")} size={PAGE_SIZE}>
+          <Listing
+            items={byCause(problems)}
+            what="problems"
+            text={(row) => row.flatMap((one) => [one.reason, one.cause, subjectOf(one, labelOf).name]).join(" ")}
+            size={PAGE_SIZE}
+          >
             {(shown) => (
               <ul className="stack tight" aria-label="Problems">
                 {shown.map((row) => (
@@ -81,7 +108,8 @@ export function Problems({ kinds }: { kinds?: string[] }) {
 function Row({ problems, labelOf }: { problems: Problem[]; labelOf: (listener: string) => string }) {
   const { object, reason, cause, remedy = "", severity = "Error", since, revision } = problems[0] ?? {};
   const mayWrite = useMay("patch", resources.backend, object?.namespace);
-  const route = problems.length === 1 && object?.kind?.endsWith("Route") ? `${object.namespace}/${object.name}` : undefined;
+  const route =
+    problems.length === 1 && object?.kind?.endsWith("Route") ? `${object.namespace}/${object.name}` : undefined;
   return (
     <li className={`problem row said ${TONES[severity]}`}>
       <div className="grow">

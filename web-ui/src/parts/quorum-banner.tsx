@@ -18,7 +18,8 @@ export function QuorumBanner({ mayListNodes }: { mayListNodes: boolean }) {
     <div className="banner" role="alert">
       <Icon name="warn" />
       <span>
-        <strong>{staleness && !reachesMajority ? "No quorum." : "No leader."}</strong> {details} Traffic continues with the last configuration.
+        <strong>{staleness && !reachesMajority ? "No quorum." : "No leader."}</strong> {details} Traffic continues with
+        the last configuration.
       </span>
     </div>
   );

@@ -22,11 +22,15 @@ interface Target {
   last: Rebalance | undefined;
 }
 
-const isRunning = (rebalance: Rebalance): boolean => rebalance.status?.phase !== "Balanced" && rebalance.status?.phase !== "Stopped";
+const isRunning = (rebalance: Rebalance): boolean =>
+  rebalance.status?.phase !== "Balanced" && rebalance.status?.phase !== "Stopped";
 
 export function lastRebalance(all: Rebalance[], resource: Resource, route: AnyRoute): Rebalance | undefined {
   const own = all.filter(
-    ({ metadata, spec }) => metadata?.namespace === route.metadata?.namespace && spec.targetRef.kind === resource.kind && spec.targetRef.name === route.metadata?.name,
+    ({ metadata, spec }) =>
+      metadata?.namespace === route.metadata?.namespace &&
+      spec.targetRef.kind === resource.kind &&
+      spec.targetRef.name === route.metadata?.name,
   );
   const created = (rebalance: Rebalance) => rebalance.metadata?.creationTimestamp ?? "";
   return own.find(isRunning) ?? own.sort((one, other) => created(other).localeCompare(created(one)))[0];
@@ -39,7 +43,12 @@ export function RebalanceButton(target: Target) {
   return (
     <>
       {mayCreate && !(target.last && isRunning(target.last)) && (
-        <button type="button" className="button tiny" onClick={() => setOpen(true)} aria-label={`Rebalance ${namespace}/${name}`}>
+        <button
+          type="button"
+          className="button tiny"
+          onClick={() => setOpen(true)}
+          aria-label={`Rebalance ${namespace}/${name}`}
+        >
           Rebalance…
         </button>
       )}
@@ -65,7 +74,13 @@ function RebalanceDialog({ route, resource, last, onClose }: Target & { onClose:
   });
   const preview = useQuery({
     queryKey: ["dry", "rebalance", namespace, objectName],
-    queryFn: ({ signal }) => ask<Rebalance>(url, { method: "POST", body: manifest({ generateName: `${objectName}-` }), query: { dryRun: "All" }, signal }),
+    queryFn: ({ signal }) =>
+      ask<Rebalance>(url, {
+        method: "POST",
+        body: manifest({ generateName: `${objectName}-` }),
+        query: { dryRun: "All" },
+        signal,
+      }),
     retry: false,
     staleTime: 0,
     gcTime: 0,
@@ -76,7 +91,8 @@ function RebalanceDialog({ route, resource, last, onClose }: Target & { onClose:
     setBusy(true);
     setFault(undefined);
     try {
-      if (last?.metadata?.name === objectName && !isRunning(last)) await ask(path(resources.rebalance, objectName, namespace), { method: "DELETE" });
+      if (last?.metadata?.name === objectName && !isRunning(last))
+        await ask(path(resources.rebalance, objectName, namespace), { method: "DELETE" });
       await ask(url, { method: "POST", body: manifest({ name: objectName }) });
       onClose();
     } catch (error) {
@@ -111,7 +127,11 @@ function RebalanceDialog({ route, resource, last, onClose }: Target & { onClose:
         <div className="blast" role="status">
           <h3>Impact</h3>
           {preview.isPending && <span className="quiet pulse">Querying all nodes…</span>}
-          {closes > 0 ? `Closes ${counted(closes, "connection")}, idle ones first, in at least ${duration(Math.ceil(closes / rate))}. Their clients must reconnect.` : <Message text={status?.message} />}
+          {closes > 0 ? (
+            `Closes ${counted(closes, "connection")}, idle ones first, in at least ${duration(Math.ceil(closes / rate))}. Their clients must reconnect.`
+          ) : (
+            <Message text={status?.message} />
+          )}
         </div>
       )}
       {preview.data && <Connections rebalance={preview.data.body} />}
@@ -137,7 +157,11 @@ export function RebalancePanel({ rebalance, route }: { rebalance: Rebalance; rou
           <Message text={rebalance.status?.message} route={route} />
         </span>
         {mayDelete && (
-          <button type="button" className="button tiny" onClick={() => void ask(path(resources.rebalance, name, namespace), { method: "DELETE" }).catch(setFault)}>
+          <button
+            type="button"
+            className="button tiny"
+            onClick={() => void ask(path(resources.rebalance, name, namespace), { method: "DELETE" }).catch(setFault)}
+          >
             {running ? "Cancel the rebalance" : "Dismiss"}
           </button>
         )}
@@ -151,11 +175,21 @@ export function RebalancePanel({ rebalance, route }: { rebalance: Rebalance; rou
 function Connections({ rebalance, showsCurrent = false }: { rebalance: Rebalance; showsCurrent?: boolean }) {
   const endpoints = rebalance.status?.endpoints ?? [];
   if (endpoints.length === 0) return null;
-  const columns = [["Before", "before"], ...(showsCurrent ? [["Now", "current"] as const] : []), ["After", "after"]] as const;
+  const columns = [
+    ["Before", "before"],
+    ...(showsCurrent ? [["Now", "current"] as const] : []),
+    ["After", "after"],
+  ] as const;
   return (
     <div className="stack tight">
       {columns.map(([label, field]) => (
-        <Strip key={label} label={label} unit="connections" whole={endpoints.reduce((sum, one) => sum + one[field], 0)} parts={endpoints.map((one) => ({ name: one.address, rows: one[field] }))} />
+        <Strip
+          key={label}
+          label={label}
+          unit="connections"
+          whole={endpoints.reduce((sum, one) => sum + one[field], 0)}
+          parts={endpoints.map((one) => ({ name: one.address, rows: one[field] }))}
+        />
       ))}
       <div className="table-box">
         <table className="table cards">

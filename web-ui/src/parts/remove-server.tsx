@@ -17,7 +17,12 @@ export function RemoveServer({ backend }: { backend: Backend }) {
   return (
     <>
       {backend.spec.endpoints.length > 1 && (
-        <button type="button" className="button tiny" onClick={() => setOpened(backend)} aria-label={`Remove a server from ${name}`}>
+        <button
+          type="button"
+          className="button tiny"
+          onClick={() => setOpened(backend)}
+          aria-label={`Remove a server from ${name}`}
+        >
           Remove a server
         </button>
       )}
@@ -28,13 +33,24 @@ export function RemoveServer({ backend }: { backend: Backend }) {
 
 function RemovalForm({ backend, onClose }: { backend: Backend; onClose: () => void }) {
   const { metadata, spec } = backend;
-  const servers = spec.endpoints.map(({ server, ip, hostname, srv, port = 0 }) => server ?? srv?.name ?? socket(ip ?? hostname ?? "", port));
+  const servers = spec.endpoints.map(
+    ({ server, ip, hostname, srv, port = 0 }) => server ?? srv?.name ?? socket(ip ?? hostname ?? "", port),
+  );
   const [chosen, setChosen] = useState<string>();
   const endpoints = spec.endpoints.filter((_, index) => servers[index] !== chosen);
-  const edit = chosen === undefined ? undefined : { resource: resources.backend, object: backend, spec: { ...spec, endpoints } };
+  const edit =
+    chosen === undefined ? undefined : { resource: resources.backend, object: backend, spec: { ...spec, endpoints } };
   return (
-    <EditDialog title={`Remove a server from ${metadata.name}`} verb="Remove" done={`${chosen} removed from ${metadata.name}`} edit={edit} onClose={onClose}>
-      <p className="quiet">It gets no new sessions from any service that uses this Backend. Drain it first to wait for those that are open.</p>
+    <EditDialog
+      title={`Remove a server from ${metadata.name}`}
+      verb="Remove"
+      done={`${chosen} removed from ${metadata.name}`}
+      edit={edit}
+      onClose={onClose}
+    >
+      <p className="quiet">
+        It gets no new sessions from any service that uses this Backend. Drain it first to wait for those that are open.
+      </p>
       <Listing items={[...new Set(servers)]} what="servers" text={(server) => server} size={PAGE_SIZE}>
         {(shown) =>
           shown.map((server) => (

@@ -20,7 +20,14 @@ export function reportWrite(done: string, { warnings, losses = [], revision, rol
     markChanged();
     const title = done + (losses.length > 0 ? ", and this stops traffic." : phase ? ENDINGS[phase] : "");
     const messages = [...new Set([...losses, ...details, ...warnings])];
-    if (losses.length > 0 || phase === "Failed") return notify({ tone: "bad", title, messages, revision, failedRollout: phase === "Failed" ? rollout : undefined });
+    if (losses.length > 0 || phase === "Failed")
+      return notify({
+        tone: "bad",
+        title,
+        messages,
+        revision,
+        failedRollout: phase === "Failed" ? rollout : undefined,
+      });
     if (messages.length > 0 || phase === "Unverified") return notify({ tone: "warn", title, messages, revision });
     return phase === "Progressing" ? say(title, "info", PROGRESS_TOAST_MS) : say(title);
   };
@@ -37,6 +44,7 @@ export function reportWrite(done: string, { warnings, losses = [], revision, rol
 
 function dismissCorrected(): void {
   for (const notice of notices.get()) {
-    if (notice.failedRollout) void awaitRollout(notice.failedRollout).then(({ phase }) => phase === "Complete" && dismiss(notice));
+    if (notice.failedRollout)
+      void awaitRollout(notice.failedRollout).then(({ phase }) => phase === "Complete" && dismiss(notice));
   }
 }

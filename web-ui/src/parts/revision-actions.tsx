@@ -24,7 +24,13 @@ export function ConfirmButton({ revision, verb = "Confirm" }: { revision: number
     onSettled: markChanged,
   });
   return (
-    <button type="button" className="button primary" disabled={isPending || isSuccess} onClick={({ detail }) => detail < 2 && mutate()} aria-label={`${verb} revision ${revision}`}>
+    <button
+      type="button"
+      className="button primary"
+      disabled={isPending || isSuccess}
+      onClick={({ detail }) => detail < 2 && mutate()}
+      aria-label={`${verb} revision ${revision}`}
+    >
       {verb}
     </button>
   );
@@ -32,7 +38,12 @@ export function ConfirmButton({ revision, verb = "Confirm" }: { revision: number
 
 export function UndoButton({ revision }: { revision: number }) {
   return (
-    <button type="button" className="button" onClick={() => undoing.set(revision)} aria-label={`Roll back revision ${revision}`}>
+    <button
+      type="button"
+      className="button"
+      onClick={() => undoing.set(revision)}
+      aria-label={`Roll back revision ${revision}`}
+    >
       Roll back
     </button>
   );
@@ -51,7 +62,16 @@ export function UndoDialog() {
     return result;
   };
   return (
-    <ActionDialog title={`Roll back revision ${revision}`} verb="Roll back" danger dryKey={["undo", revision]} dry={(signal) => undo(dryRun(signal))} act={act} done={`Revision ${revision} rolled back`} onClose={() => undoing.set(undefined)}>
+    <ActionDialog
+      title={`Roll back revision ${revision}`}
+      verb="Roll back"
+      danger
+      dryKey={["undo", revision]}
+      dry={(signal) => undo(dryRun(signal))}
+      act={act}
+      done={`Revision ${revision} rolled back`}
+      onClose={() => undoing.set(undefined)}
+    >
       <p>Restores the objects that this revision changed. Other objects stay as they are.</p>
     </ActionDialog>
   );

@@ -28,12 +28,19 @@ export function ServiceBackends({ service }: { service: Service }) {
   const mayCreate = useMay("create", resources.backend, namespace);
   const all = useObjects<Backend>(resources.backend).items;
   const refs = refsOf(service.route);
-  const backends = refs.map((ref) => all.find(({ metadata }) => `Backend/${metadata.namespace}/${metadata.name}` === originOf(ref, namespace)));
+  const backends = refs.map((ref) =>
+    all.find(({ metadata }) => `Backend/${metadata.namespace}/${metadata.name}` === originOf(ref, namespace)),
+  );
   const close = () => setDialog(undefined);
   const actions = mayChange && (
     <>
       {refs.length > 1 && (
-        <button type="button" className="button tiny" onClick={() => setDialog("weights")} aria-label={`Weights of ${service.name}`}>
+        <button
+          type="button"
+          className="button tiny"
+          onClick={() => setDialog("weights")}
+          aria-label={`Weights of ${service.name}`}
+        >
           Weights…
         </button>
       )}
@@ -48,16 +55,38 @@ export function ServiceBackends({ service }: { service: Service }) {
     <Card title="Backends" actions={actions} flush>
       <Table label="Backends" headings={["Backend", "Weight", "Share", ""]} numeric={["Weight", "Share"]}>
         {refs.map((ref, index) => (
-          <Row key={`${originOf(ref, namespace)} ${ref.port}`} service={service} backendRef={ref} backend={backends[index]} mayChange={mayChange === true} />
+          <Row
+            key={`${originOf(ref, namespace)} ${ref.port}`}
+            service={service}
+            backendRef={ref}
+            backend={backends[index]}
+            mayChange={mayChange === true}
+          />
         ))}
       </Table>
       {dialog === "weights" && <WeightsDialog node={service} onClose={close} />}
-      {dialog === "canary" && <CanaryDialog service={service} template={backends.find((backend, index) => backend && refs[index]?.weight !== 0)} onClose={close} />}
+      {dialog === "canary" && (
+        <CanaryDialog
+          service={service}
+          template={backends.find((backend, index) => backend && refs[index]?.weight !== 0)}
+          onClose={close}
+        />
+      )}
     </Card>
   );
 }
 
-function Row({ service, backendRef: ref, backend, mayChange }: { service: Service; backendRef: BackendRef; backend: Backend | undefined; mayChange: boolean }) {
+function Row({
+  service,
+  backendRef: ref,
+  backend,
+  mayChange,
+}: {
+  service: Service;
+  backendRef: BackendRef;
+  backend: Backend | undefined;
+  mayChange: boolean;
+}) {
   // The route as it was when the dialog opened, so that a concurrent change is a conflict.
   const [removal, setRemoval] = useState<{ route: Service["route"]; ref: BackendRef }>();
   const refs = refsOf(service.route);
@@ -68,10 +97,18 @@ function Row({ service, backendRef: ref, backend, mayChange }: { service: Servic
     <tr>
       <td className="wraps">
         <strong>{name}</strong> {kind !== "Backend" && <span className="small quiet">{kind}</span>}
-        {writer && <Badge tone={writer.endpoint ? "accent" : "bad"}>{writer.endpoint ? `writer ${writer.endpoint}` : `no writer: ${vacancy(writer)}`}</Badge>}
+        {writer && (
+          <Badge tone={writer.endpoint ? "accent" : "bad"}>
+            {writer.endpoint ? `writer ${writer.endpoint}` : `no writer: ${vacancy(writer)}`}
+          </Badge>
+        )}
       </td>
-      <td className="num" data-label="Weight">{weight}</td>
-      <td className="num" data-label="Share">{share(weight, total)}</td>
+      <td className="num" data-label="Weight">
+        {weight}
+      </td>
+      <td className="num" data-label="Share">
+        {share(weight, total)}
+      </td>
       <td className="wide">
         <div className="row tight end">
           {backend && <AddServer backend={backend} />}
@@ -79,18 +116,33 @@ function Row({ service, backendRef: ref, backend, mayChange }: { service: Servic
           {backend && writer && <SwitchoverButton backend={backend} />}
           {backend && !writer && backend.spec.endpoints.length > 1 && <EndpointWeights backend={backend} />}
           {mayChange && weight === 0 && refs.length > 1 && (
-            <button type="button" className="button tiny" onClick={() => setRemoval({ route: service.route, ref })} aria-label={`Remove ${name}`}>
+            <button
+              type="button"
+              className="button tiny"
+              onClick={() => setRemoval({ route: service.route, ref })}
+              aria-label={`Remove ${name}`}
+            >
               Remove…
             </button>
           )}
-          <EditLink thing={{ metadata: { name, ...(namespace && { namespace }) } }} resource={kind === "Backend" ? resources.backend : resources.service} />
+          <EditLink
+            thing={{ metadata: { name, ...(namespace && { namespace }) } }}
+            resource={kind === "Backend" ? resources.backend : resources.service}
+          />
         </div>
         {removal && (
           <EditDialog
             title={`Remove ${name} from ${service.name}`}
             verb="Remove"
             done={`${name} removed from ${service.name}`}
-            edit={{ resource: service.resource, object: removal.route, spec: withRefs(removal.route, refsOf(removal.route).filter((other) => other !== removal.ref)) }}
+            edit={{
+              resource: service.resource,
+              object: removal.route,
+              spec: withRefs(
+                removal.route,
+                refsOf(removal.route).filter((other) => other !== removal.ref),
+              ),
+            }}
             onClose={() => setRemoval(undefined)}
           >
             <p className="quiet">The route stops referring to this {kind}, which is not deleted.</p>

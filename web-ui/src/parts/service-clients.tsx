@@ -13,7 +13,11 @@ import { Table } from "./table";
 const PAGE_SIZE = 5;
 
 export function ServiceClients({ service }: { service: Service }) {
-  const { data, error } = useGroups({ by: ["route", "client", "protocol", "listener"], namespace: service.route.metadata?.namespace, fieldSelector: `spec.route=${service.name}` });
+  const { data, error } = useGroups({
+    by: ["route", "client", "protocol", "listener"],
+    namespace: service.route.metadata?.namespace,
+    fieldSelector: `spec.route=${service.name}`,
+  });
   const clients = bySessions(merged(groupsOf(service, data?.items ?? []), "client"));
   const { button, dialog } = useBanDialog(service.frontends.map(({ gateway }) => gateway.key));
   return (
@@ -24,16 +28,26 @@ export function ServiceClients({ service }: { service: Service }) {
       {clients.length > 0 && (
         <Listing items={clients} what="clients" text={({ spec }) => spec?.client ?? ""} size={PAGE_SIZE}>
           {(shown) => (
-            <Table label="Busiest clients" headings={["Client", "Sessions", "Throughput", ""]} numeric={["Sessions", "Throughput"]}>
+            <Table
+              label="Busiest clients"
+              headings={["Client", "Sessions", "Throughput", ""]}
+              numeric={["Sessions", "Throughput"]}
+            >
               {shown.map((group) => {
                 const client = group.spec?.client ?? "";
                 return (
                   <tr key={client}>
                     <td className="mono wraps">
-                      <a href={formatPlace(["sessions"], { filter: `${sessionFilterOf(service)} client=${client}` })}>{client}</a>
+                      <a href={formatPlace(["sessions"], { filter: `${sessionFilterOf(service)} client=${client}` })}>
+                        {client}
+                      </a>
                     </td>
-                    <td className="num" data-label="Sessions">{count(group.status?.sessions)}</td>
-                    <td className="num" data-label="Throughput">{rate(passing(group))}</td>
+                    <td className="num" data-label="Sessions">
+                      {count(group.status?.sessions)}
+                    </td>
+                    <td className="num" data-label="Throughput">
+                      {rate(passing(group))}
+                    </td>
                     <td className="num">{button(client)}</td>
                   </tr>
                 );

@@ -19,7 +19,8 @@ import { type Band, Diagram, DiagramBox, type Position } from "./diagram";
 /** Boxes in a column; the others are counted. Endpoints with problems are drawn first. */
 const MAX_BOXES = 8;
 
-const totalOn = (stats: TrafficStats | undefined, node: string) => stats?.status?.nodes?.find(({ name }) => name === node)?.total;
+const totalOn = (stats: TrafficStats | undefined, node: string) =>
+  stats?.status?.nodes?.find(({ name }) => name === node)?.total;
 
 /** Centres a column's boxes. */
 function positioned<T extends { key: string }>(all: T[], column: number, rows: number): (T & Position)[] {
@@ -36,19 +37,45 @@ function useLayout({ frontends }: Service, { stats, endpoints }: ServiceTraffic)
       const receivers = receiversOf(address, floating, members);
       const isDown = receivers?.length === 0 || listener.conditions.some((condition) => toneOf(condition) === "bad");
       // A narrow screen has no bands to show where a floating address is.
-      const owner = receivers?.length === 1 && floating.some(({ metadata }) => metadata?.name === address) ? receivers[0] : undefined;
-      return { key: `${listener.owner}/${listener.name} ${address}`, name: socket(address, listener.port), listener, receivers, owner, isDown };
+      const owner =
+        receivers?.length === 1 && floating.some(({ metadata }) => metadata?.name === address)
+          ? receivers[0]
+          : undefined;
+      return {
+        key: `${listener.owner}/${listener.name} ${address}`,
+        name: socket(address, listener.port),
+        listener,
+        receivers,
+        owner,
+        isDown,
+      };
     }),
   );
   // A role that may not list nodes still sees those that report statistics.
-  const names = new Set([...members.map(({ metadata }) => metadata?.name ?? ""), ...(stats?.status?.nodes ?? []).map(({ name = "" }) => name)]);
-  const allNodes = [...names].sort().map((key) => ({ key, total: totalOn(stats, key), isDown: members.some(({ metadata, status }) => metadata?.name === key && !status?.live) }));
-  const byUrgency = endpoints.length > MAX_BOXES ? endpoints.toSorted((one, other) => severity(other.stats ?? {}) - severity(one.stats ?? {})) : endpoints;
+  const names = new Set([
+    ...members.map(({ metadata }) => metadata?.name ?? ""),
+    ...(stats?.status?.nodes ?? []).map(({ name = "" }) => name),
+  ]);
+  const allNodes = [...names].sort().map((key) => ({
+    key,
+    total: totalOn(stats, key),
+    isDown: members.some(({ metadata, status }) => metadata?.name === key && !status?.live),
+  }));
+  const byUrgency =
+    endpoints.length > MAX_BOXES
+      ? endpoints.toSorted((one, other) => severity(other.stats ?? {}) - severity(one.stats ?? {}))
+      : endpoints;
   const allEndpoints = byUrgency.map((one) => ({ ...one, key: `${one.origin} ${one.endpoint}` }));
   const lengths = [allAddresses.length, allNodes.length, allEndpoints.length];
   const rows = Math.min(MAX_BOXES, Math.max(1, ...lengths));
   const omitted = lengths.reduce((sum, length) => sum + Math.max(0, length - MAX_BOXES), 0);
-  return { rows, omitted, addresses: positioned(allAddresses, 0, rows), nodes: positioned(allNodes, 1, rows), endpoints: positioned(allEndpoints, 2, rows) };
+  return {
+    rows,
+    omitted,
+    addresses: positioned(allAddresses, 0, rows),
+    nodes: positioned(allNodes, 1, rows),
+    endpoints: positioned(allEndpoints, 2, rows),
+  };
 }
 
 function bandsOf({ addresses, nodes, endpoints }: ReturnType<typeof useLayout>): Band[] {
@@ -59,8 +86,15 @@ function bandsOf({ addresses, nodes, endpoints }: ReturnType<typeof useLayout>):
   return nodes.flatMap((node) => {
     // Nodes do not count per address, so a node's traffic is split evenly among its addresses.
     const received = addresses.filter(({ receivers }) => receivers?.includes(node.key) ?? true);
-    const inbound = received.map((address) => band(address, node, node.total, address.isDown || node.isDown ? "bad" : "plain", received.length));
-    return [...inbound, ...(node.isDown ? [] : endpoints.map((one) => band(node, one, totalOn(one.stats, node.key), serving(one.stats).tone)))];
+    const inbound = received.map((address) =>
+      band(address, node, node.total, address.isDown || node.isDown ? "bad" : "plain", received.length),
+    );
+    return [
+      ...inbound,
+      ...(node.isDown
+        ? []
+        : endpoints.map((one) => band(node, one, totalOn(one.stats, node.key), serving(one.stats).tone))),
+    ];
   });
 }
 
@@ -74,13 +108,24 @@ export function ServiceDiagram({ service, traffic }: { service: Service; traffic
   const layout = useLayout(service, traffic);
   const sessions = (term: string) => formatPlace(["sessions"], { filter: `${sessionFilterOf(service)} ${term}` });
   return (
-    <Card title="Address → node → endpoint" actions={<span className="small quiet hide-phone">A thicker line has more new sessions</span>}>
-      {layout.omitted > 0 && <p className="said info">Not drawn: {layout.omitted} more. Each column has at most {MAX_BOXES} boxes.</p>}
+    <Card
+      title="Address → node → endpoint"
+      actions={<span className="small quiet hide-phone">A thicker line has more new sessions</span>}
+    >
+      {layout.omitted > 0 && (
+        <p className="said info">
+          Not drawn: {layout.omitted} more. Each column has at most {MAX_BOXES} boxes.
+        </p>
+      )}
       <Diagram label="Addresses, nodes and endpoints" rows={layout.rows} bands={bandsOf(layout)}>
         {layout.addresses.map((one) => (
           <DiagramBox key={one.key} at={one} tone={one.isDown ? "bad" : "plain"} label={`Address ${one.name}`}>
             <div>
-              <a className="name" title={one.name} href={formatPlace(["gateways"], { search: `${one.listener.owner}/${one.listener.name}` })}>
+              <a
+                className="name"
+                title={one.name}
+                href={formatPlace(["gateways"], { search: `${one.listener.owner}/${one.listener.name}` })}
+              >
                 {one.name}
               </a>
               {one.isDown && <Badge tone="bad">not served</Badge>}

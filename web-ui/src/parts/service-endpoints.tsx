@@ -26,32 +26,68 @@ interface DrainState {
 
 const NUMERIC = ["Active", "Throughput", "Errors", "Response"];
 
-const responseOf = ({ stats }: ServiceEndpoint): number | undefined => stats?.status?.total?.responseTime?.p90Microseconds;
+const responseOf = ({ stats }: ServiceEndpoint): number | undefined =>
+  stats?.status?.total?.responseTime?.p90Microseconds;
 
 /** Why its health check fails, or else the problem that its traffic shows. */
 const reasonOf = ({ health, stats }: ServiceEndpoint): string | undefined =>
-  (health?.status?.health === "Down" ? health.status.reason : undefined) ?? (health && objections(health)[0]?.reason) ?? stats?.status?.problems?.[0]?.message;
+  (health?.status?.health === "Down" ? health.status.reason : undefined) ??
+  (health && objections(health)[0]?.reason) ??
+  stats?.status?.problems?.[0]?.message;
 
 /** `children` are the card's actions. */
-export function ServiceEndpoints({ service, traffic, children }: { service: Service; traffic: ServiceTraffic; children: ReactNode }) {
+export function ServiceEndpoints({
+  service,
+  traffic,
+  children,
+}: {
+  service: Service;
+  traffic: ServiceTraffic;
+  children: ReactNode;
+}) {
   const drains = useObjects<Drain>(resources.drain).items;
-  const servers = useFollowed<Server>({ resource: resources.server, namespace: service.route.metadata?.namespace }).data?.items ?? [];
-  const drainedServers = new Map(servers.flatMap((server) => (server.status?.drain ? (server.spec?.endpoints ?? []).map(({ address }) => [address, server]) : [])));
+  const servers =
+    useFollowed<Server>({ resource: resources.server, namespace: service.route.metadata?.namespace }).data?.items ?? [];
+  const drainedServers = new Map(
+    servers.flatMap((server) =>
+      server.status?.drain ? (server.spec?.endpoints ?? []).map(({ address }) => [address, server]) : [],
+    ),
+  );
   const drainOf = ({ endpoint, standing }: ServiceEndpoint): DrainState | undefined => {
     const [own, server] = [drainOfEndpoint(drains, endpoint), drainedServers.get(endpoint)];
     if (own) return { target: endpoint, phase: own.status?.phase };
-    return server && standing !== "Ready" ? { target: server.metadata?.name ?? endpoint, phase: server.status?.drain?.phase } : undefined;
+    return server && standing !== "Ready"
+      ? { target: server.metadata?.name ?? endpoint, phase: server.status?.drain?.phase }
+      : undefined;
   };
   const { rejected = [], rows = 0 } = service.pool?.status ?? {};
   const refused = rejected.filter((one) => one.rows);
   return (
     <Card title="Endpoints" actions={children} flush>
       {traffic.endpoints.length > 0 && (
-        <Listing items={traffic.endpoints} what="endpoints" text={({ endpoint, origin, standing, stats }) => `${endpoint} ${origin} ${standing} ${stats?.spec?.server ?? ""}`}>
+        <Listing
+          items={traffic.endpoints}
+          what="endpoints"
+          text={({ endpoint, origin, standing, stats }) =>
+            `${endpoint} ${origin} ${standing} ${stats?.spec?.server ?? ""}`
+          }
+        >
           {(shown) => (
-            <Table label="Endpoints" headings={["Endpoint", "Backend", "State", "Share of new sessions", ...NUMERIC, ""]} numeric={NUMERIC}>
+            <Table
+              label="Endpoints"
+              headings={["Endpoint", "Backend", "State", "Share of new sessions", ...NUMERIC, ""]}
+              numeric={NUMERIC}
+            >
               {shown.map((one) => (
-                <Row key={`${one.origin} ${one.endpoint}`} service={service} one={one} peers={traffic.endpoints} route={serving(traffic.stats)} active={traffic.active({ endpoint: one.endpoint })} drain={drainOf(one)} />
+                <Row
+                  key={`${one.origin} ${one.endpoint}`}
+                  service={service}
+                  one={one}
+                  peers={traffic.endpoints}
+                  route={serving(traffic.stats)}
+                  active={traffic.active({ endpoint: one.endpoint })}
+                  drain={drainOf(one)}
+                />
               ))}
             </Table>
           )}
@@ -59,7 +95,8 @@ export function ServiceEndpoints({ service, traffic, children }: { service: Serv
       )}
       {refused.map((one) => (
         <p key={one.origin} className="none">
-          <Badge tone="bad">refused</Badge> {one.origin}: {share(one.rows ?? 0, rows)} of new connections are refused, because an invalid backendRef keeps its share.
+          <Badge tone="bad">refused</Badge> {one.origin}: {share(one.rows ?? 0, rows)} of new connections are refused,
+          because an invalid backendRef keeps its share.
         </p>
       ))}
       {traffic.endpoints.length === 0 && refused.length === 0 && (
@@ -71,7 +108,21 @@ export function ServiceEndpoints({ service, traffic, children }: { service: Serv
   );
 }
 
-function Row({ service, one, peers, route, active, drain }: { service: Service; one: ServiceEndpoint; peers: ServiceEndpoint[]; route: Serving; active: string; drain: DrainState | undefined }) {
+function Row({
+  service,
+  one,
+  peers,
+  route,
+  active,
+  drain,
+}: {
+  service: Service;
+  one: ServiceEndpoint;
+  peers: ServiceEndpoint[];
+  route: Serving;
+  active: string;
+  drain: DrainState | undefined;
+}) {
   const { endpoint, stats } = one;
   const total = stats?.status?.total;
   const reason = reasonOf(one);
@@ -80,7 +131,12 @@ function Row({ service, one, peers, route, active, drain }: { service: Service; 
       <td className="mono wraps socket">{withServer({ endpoint, server: stats?.spec?.server })}</td>
       <td className="wraps">{one.origin.split("/")[2]}</td>
       <td>
-        <EndpointBadges tableState={drain?.phase === "Drained" ? "Drained" : !drain && one.hasNoWeight ? "Weight 0" : one.standing} health={one.health} stats={stats} route={route} />
+        <EndpointBadges
+          tableState={drain?.phase === "Drained" ? "Drained" : !drain && one.hasNoWeight ? "Weight 0" : one.standing}
+          health={one.health}
+          stats={stats}
+          route={route}
+        />
         {reason && (
           <div className="small quiet wraps" data-testid="reason">
             <Message text={reason} route={service.name} />
@@ -90,7 +146,11 @@ function Row({ service, one, peers, route, active, drain }: { service: Service; 
       <td className="wide">
         <div className="row">
           <div className="grow">
-            <Meter value={one.actual} mark={one.meant} label={`${share(one.actual, 1)} of the table; target share ${one.meant === undefined ? "unknown" : share(one.meant, 1)}`} />
+            <Meter
+              value={one.actual}
+              mark={one.meant}
+              label={`${share(one.actual, 1)} of the table; target share ${one.meant === undefined ? "unknown" : share(one.meant, 1)}`}
+            />
           </div>
           <span className="num small share">{share(one.actual, 1)}</span>
         </div>
@@ -98,7 +158,9 @@ function Row({ service, one, peers, route, active, drain }: { service: Service; 
       <td className="num" data-label="Active">
         <a href={formatPlace(["sessions"], { filter: `${sessionFilterOf(service)} endpoint=${endpoint}` })}>{active}</a>
       </td>
-      <td className="num" data-label="Throughput">{rate(stats && throughput(stats))}</td>
+      <td className="num" data-label="Throughput">
+        {rate(stats && throughput(stats))}
+      </td>
       <td className="num" data-label="Errors">
         {stats && total?.errors ? (
           <a className="count bad" href={formatPlace(["closed"], sessionsBehind(stats, "errors"))}>

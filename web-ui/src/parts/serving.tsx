@@ -23,8 +23,18 @@ export function ServingBadges({ state, conditions, of }: { state: Serving; condi
 }
 
 /** Failed conditions, and the problems that do not repeat one of them. */
-export function Reasons({ stats, conditions, of }: { stats: TrafficStats | undefined; conditions: Condition[]; of: string }) {
-  const problems = (stats?.status?.problems ?? []).filter(({ reason }) => !troubles(conditions).some((condition) => condition.reason === reason));
+export function Reasons({
+  stats,
+  conditions,
+  of,
+}: {
+  stats: TrafficStats | undefined;
+  conditions: Condition[];
+  of: string;
+}) {
+  const problems = (stats?.status?.problems ?? []).filter(
+    ({ reason }) => !troubles(conditions).some((condition) => condition.reason === reason),
+  );
   return (
     <>
       <Troubles conditions={conditions} of={of} route={stats?.spec?.route} />

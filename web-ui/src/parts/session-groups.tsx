@@ -25,7 +25,17 @@ function filterOf(by: Common, value: string): string {
 }
 
 /** `empty` is shown if there is no group. */
-export function SessionGroups({ by, fieldSelector, paused, empty }: { by: Common; fieldSelector: string; paused: boolean; empty: ReactNode }) {
+export function SessionGroups({
+  by,
+  fieldSelector,
+  paused,
+  empty,
+}: {
+  by: Common;
+  fieldSelector: string;
+  paused: boolean;
+  empty: ReactNode;
+}) {
   const { data, error, isPending } = useGroups({ by: [by], namespace: useNamespace(), fieldSelector, paused });
   const { query } = usePlace();
   const listenerLabel = useListenerLabels();
@@ -37,7 +47,12 @@ export function SessionGroups({ by, fieldSelector, paused, empty }: { by: Common
   const actions = (
     <>
       <span className="small quiet">as of {moment(data.at)}</span>
-      <Segments label="Sort by" options={RANKS} value={rank} onChange={(value) => replaceQuery({ rank: value, page: undefined })} />
+      <Segments
+        label="Sort by"
+        options={RANKS}
+        value={rank}
+        onChange={(value) => replaceQuery({ rank: value, page: undefined })}
+      />
     </>
   );
   const row = ({ spec, status }: SessionGroup) => {
@@ -45,12 +60,28 @@ export function SessionGroups({ by, fieldSelector, paused, empty }: { by: Common
     return (
       <tr key={value}>
         <td className={by === "route" || by === "node" ? "wraps" : "mono wraps"}>
-          {value ? <a href={formatPlace(["sessions"], { filter: `${query.get("filter") ?? ""} ${filterOf(by, value)}`.trim() })}>{by === "listener" ? listenerLabel(value) : value}</a> : <span className="quiet">unknown</span>}
+          {value ? (
+            <a
+              href={formatPlace(["sessions"], { filter: `${query.get("filter") ?? ""} ${filterOf(by, value)}`.trim() })}
+            >
+              {by === "listener" ? listenerLabel(value) : value}
+            </a>
+          ) : (
+            <span className="quiet">unknown</span>
+          )}
         </td>
-        <td className="num" data-label="Sessions">{count(status?.sessions)}</td>
-        <td className="num" data-label="From clients">{rate(status?.rates?.bytesFromClient)}</td>
-        <td className="num" data-label="From endpoints">{rate(status?.rates?.bytesFromEndpoint)}</td>
-        <td className="num" data-label="Bytes">{bytes((status?.bytesFromClient ?? 0) + (status?.bytesFromEndpoint ?? 0))}</td>
+        <td className="num" data-label="Sessions">
+          {count(status?.sessions)}
+        </td>
+        <td className="num" data-label="From clients">
+          {rate(status?.rates?.bytesFromClient)}
+        </td>
+        <td className="num" data-label="From endpoints">
+          {rate(status?.rates?.bytesFromEndpoint)}
+        </td>
+        <td className="num" data-label="Bytes">
+          {bytes((status?.bytesFromClient ?? 0) + (status?.bytesFromEndpoint ?? 0))}
+        </td>
         {by === "client" && <td className="num">{button(value)}</td>}
       </tr>
     );
@@ -65,7 +96,11 @@ export function SessionGroups({ by, fieldSelector, paused, empty }: { by: Common
         ) : (
           <Listing items={groups} what="groups" main>
             {(shown) => (
-              <Table label="Session groups" headings={[by.charAt(0).toUpperCase() + by.slice(1), ...NUMERIC, ...(by === "client" ? [""] : [])]} numeric={NUMERIC}>
+              <Table
+                label="Session groups"
+                headings={[by.charAt(0).toUpperCase() + by.slice(1), ...NUMERIC, ...(by === "client" ? [""] : [])]}
+                numeric={NUMERIC}
+              >
                 {shown.map(row)}
               </Table>
             )}

@@ -15,7 +15,12 @@ export function SettingsInForce({ target }: { target: Target }): ReactNode {
   return (
     <Card title="Settings in force" flush>
       <Fault error={error} what="Failed to load the settings." />
-      {data && (data.settings?.length ? <SettingsTable settings={data.settings} /> : <Empty title="Every setting has its default" />)}
+      {data &&
+        (data.settings?.length ? (
+          <SettingsTable settings={data.settings} />
+        ) : (
+          <Empty title="Every setting has its default" />
+        ))}
     </Card>
   );
 }
@@ -28,8 +33,12 @@ export function SettingsTable({ settings }: { settings: Settings }): ReactNode {
           <td className="wraps">
             <strong>{field}</strong>
           </td>
-          <td className="wraps" data-label="Value">{value ?? <span className="quiet">hidden</span>}</td>
-          <td className="wraps" data-label="Source">{source}</td>
+          <td className="wraps" data-label="Value">
+            {value ?? <span className="quiet">hidden</span>}
+          </td>
+          <td className="wraps" data-label="Source">
+            {source}
+          </td>
           <td className="wraps small quiet" data-label="Applies to">
             {appliesTo.slice(0, MAX_PLACES).join(", ")}
             {appliesTo.length > MAX_PLACES && ` and ${appliesTo.length - MAX_PLACES} more`}

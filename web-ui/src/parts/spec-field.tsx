@@ -2,7 +2,17 @@
 import { useId } from "react";
 import type { Field } from "../state/spec-fields";
 
-export function SpecField({ field, value, error, onChange }: { field: Field; value: string; error: string | undefined; onChange: (value: string) => void }) {
+export function SpecField({
+  field,
+  value,
+  error,
+  onChange,
+}: {
+  field: Field;
+  value: string;
+  error: string | undefined;
+  onChange: (value: string) => void;
+}) {
   const id = useId();
   const control = {
     id,

@@ -7,7 +7,8 @@ import { Message } from "./message";
 export function SurvivalBadge({ survival }: { survival: RouteSurvival | undefined }) {
   if (!survival) return null;
   const { survives, reason, message, isIntended } = survival;
-  const answer = survives === undefined ? "survival unknown" : survives ? "survives node loss" : "does not survive node loss";
+  const answer =
+    survives === undefined ? "survival unknown" : survives ? "survives node loss" : "does not survive node loss";
   return (
     <Badge tone={survives ? "good" : isIntended ? "plain" : "warn"} title={plainText(message)}>
       {answer}: {reason}

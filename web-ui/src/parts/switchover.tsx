@@ -51,7 +51,10 @@ function SwitchoverDialog({ backend, onClose }: { backend: Backend; onClose: () 
         </label>
       ) : (
         <>
-          <p>No other endpoint is eligible. A replica must be promoted while no client writes, and a browser cannot run the command that does so:</p>
+          <p>
+            No other endpoint is eligible. A replica must be promoted while no client writes, and a browser cannot run
+            the command that does so:
+          </p>
           <Command text={`guideway switchover backend/${word(name)} -n ${word(namespace)} -- COMMAND`} />
         </>
       )}

@@ -2,7 +2,17 @@
 import type { ReactNode } from "react";
 
 /** An empty heading is the column of actions. Columns in `numeric` are aligned right. */
-export function Table({ label, headings, numeric = [], children }: { label: string; headings: string[]; numeric?: string[]; children: ReactNode }) {
+export function Table({
+  label,
+  headings,
+  numeric = [],
+  children,
+}: {
+  label: string;
+  headings: string[];
+  numeric?: string[];
+  children: ReactNode;
+}) {
   return (
     <div className="table-box">
       <table className="table cards dense" aria-label={label}>

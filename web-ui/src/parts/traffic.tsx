@@ -5,7 +5,14 @@ import type { TrafficStats } from "../api/types";
 import { count, counted, perSecond, rate, share } from "../state/format";
 import { useNamespace } from "../state/objects";
 import { totalsSelector, usePolledList, useRouteStats, useTotals } from "../state/stats";
-import { activeSessions, busiestAfterProblems, chartData, groupByRoute, severity, throughput } from "../state/stats-table";
+import {
+  activeSessions,
+  busiestAfterProblems,
+  chartData,
+  groupByRoute,
+  severity,
+  throughput,
+} from "../state/stats-table";
 import { NoServices } from "./add-service";
 import { Card, Fault, Segments, Stat, Warnings } from "./basics";
 import { Chart } from "./chart";
@@ -18,7 +25,9 @@ const MAX_ROUTES = 20;
 /** Healthy routes that follow those with problems. */
 const BUSIEST = 3;
 
-const ROUTE_COLUMNS = COLUMNS.filter(({ id }) => ["name", "state", "trend", "active", "rate", "errors", "connectFailures", "response"].includes(id));
+const ROUTE_COLUMNS = COLUMNS.filter(({ id }) =>
+  ["name", "state", "trend", "active", "rate", "errors", "connectFailures", "response"].includes(id),
+);
 
 const RANGES = [
   { value: "10m", text: "10 min" },
@@ -43,10 +52,22 @@ export function TrafficTiles({ children }: { children: ReactNode }) {
       <Warnings texts={totals.data?.warnings ?? []} />
       <div className="stats">
         {children}
-        <Stat label="Problems" bad={problems?.some((problem) => problem.severity !== "Info") === true} note={routes && `with ${counted(routes.length, "service")}`}>
+        <Stat
+          label="Problems"
+          bad={problems?.some((problem) => problem.severity !== "Info") === true}
+          note={routes && `with ${counted(routes.length, "service")}`}
+        >
           {count(problems?.length)}
         </Stat>
-        <Stat label="Error rate" bad={errors > 0} note={<a href="#/closed?show=errors">{errors > 0 && sessions >= errors ? `${share(errors, sessions)} of new sessions` : "recent errors"}</a>}>
+        <Stat
+          label="Error rate"
+          bad={errors > 0}
+          note={
+            <a href="#/closed?show=errors">
+              {errors > 0 && sessions >= errors ? `${share(errors, sessions)} of new sessions` : "recent errors"}
+            </a>
+          }
+        >
           {perSecond(total && errors)}
         </Stat>
         <Stat label="Connection rate" note={within}>
@@ -68,10 +89,22 @@ export function RouteProblems() {
   const routes = useMemo(() => groupByRoute(data?.items ?? [], busiestAfterProblems), [data]);
   const problems = routes.filter(({ route }) => severity(route) > 0).length;
   // The services with the most bytes or open sessions may have few new ones.
-  const leaders = [throughput, activeSessions].map((figure) => routes.reduce((most, one) => (figure(one.route) > figure(most?.route ?? {}) ? one : most), routes[0]));
-  const shown = routes.filter((one, index) => leaders.includes(one) || index < Math.min(MAX_ROUTES, Math.max(MIN_ROUTES, problems + BUSIEST)));
+  const leaders = [throughput, activeSessions].map((figure) =>
+    routes.reduce((most, one) => (figure(one.route) > figure(most?.route ?? {}) ? one : most), routes[0]),
+  );
+  const shown = routes.filter(
+    (one, index) => leaders.includes(one) || index < Math.min(MAX_ROUTES, Math.max(MIN_ROUTES, problems + BUSIEST)),
+  );
   return (
-    <Card title="Services, problems and busiest first" flush actions={<a href="#/services">{shown.length < routes.length ? `all ${count(routes.length)} services` : "all services"}</a>}>
+    <Card
+      title="Services, problems and busiest first"
+      flush
+      actions={
+        <a href="#/services">
+          {shown.length < routes.length ? `all ${count(routes.length)} services` : "all services"}
+        </a>
+      }
+    >
       <Fault error={error} what="Failed to load the routes’ statistics." />
       {data && routes.length === 0 && <NoServices />}
       {shown.length > 0 && <StatsTable label="Services" routes={shown} columns={ROUTE_COLUMNS} />}
@@ -84,7 +117,10 @@ export function TrafficCharts({ route }: { route?: TrafficStats }) {
   const [range, setRange] = useState<(typeof RANGES)[number]["value"]>(DEFAULT_RANGE);
   const namespace = useNamespace();
   const fieldSelector = route ? `spec.scope=Route,spec.route=${route.spec?.route}` : totalsSelector(namespace);
-  const { data, error } = usePolledList<TrafficStats>(resources.trafficStats, route?.metadata?.namespace ?? namespace, { fieldSelector, history: range });
+  const { data, error } = usePolledList<TrafficStats>(resources.trafficStats, route?.metadata?.namespace ?? namespace, {
+    fieldSelector,
+    history: range,
+  });
   const history = data?.items.find(({ spec }) => spec?.protocol === route?.spec?.protocol)?.status?.history;
   const charts = useMemo(
     () => ({
@@ -101,16 +137,44 @@ export function TrafficCharts({ route }: { route?: TrafficStats }) {
       {(route || range !== DEFAULT_RANGE) && <Fault error={error} what="Failed to load the history." />}
       <div className="grid-2">
         <Titled title="Error rate">
-          <Chart label="Error rate" data={charts.errors} format={perSecond} height={130} series={[{ label: "errors", colour: 6 }]} />
+          <Chart
+            label="Error rate"
+            data={charts.errors}
+            format={perSecond}
+            height={130}
+            series={[{ label: "errors", colour: 6 }]}
+          />
         </Titled>
         <Titled title="Connection rate">
-          <Chart label="Connection rate" data={charts.sessions} format={perSecond} height={130} series={[{ label: "new sessions", colour: 1 }]} />
+          <Chart
+            label="Connection rate"
+            data={charts.sessions}
+            format={perSecond}
+            height={130}
+            series={[{ label: "new sessions", colour: 1 }]}
+          />
         </Titled>
         <Titled title="Throughput">
-          <Chart label="Throughput" data={charts.bytes} binary format={rate} height={130} series={[{ label: "from clients", colour: 1 }, { label: "from endpoints", colour: 2 }]} />
+          <Chart
+            label="Throughput"
+            data={charts.bytes}
+            binary
+            format={rate}
+            height={130}
+            series={[
+              { label: "from clients", colour: 1 },
+              { label: "from endpoints", colour: 2 },
+            ]}
+          />
         </Titled>
         <Titled title="Active sessions">
-          <Chart label="Active sessions" data={charts.active} format={count} height={130} series={[{ label: "sessions", colour: 3 }]} />
+          <Chart
+            label="Active sessions"
+            data={charts.active}
+            format={count}
+            height={130}
+            series={[{ label: "sessions", colour: 3 }]}
+          />
         </Titled>
       </div>
     </Card>

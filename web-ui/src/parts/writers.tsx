@@ -17,7 +17,9 @@ export function vacancy(writer: Writer): string {
 
 export function Writers(): JSX.Element | null {
   const { items } = useObjects<Backend>(resources.backend);
-  const rows = items.flatMap(({ metadata, status }) => (status?.writer ? [{ name: `${metadata?.namespace}/${metadata?.name}`, writer: status.writer }] : []));
+  const rows = items.flatMap(({ metadata, status }) =>
+    status?.writer ? [{ name: `${metadata?.namespace}/${metadata?.name}`, writer: status.writer }] : [],
+  );
   if (rows.length === 0) return null;
   return (
     <Card title="Single writers" flush>

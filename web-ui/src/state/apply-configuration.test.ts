@@ -1,15 +1,25 @@
 import { expect, it } from "vitest";
 import { applyConfiguration } from "./apply-configuration";
 
-const [a, b] = [{ name: "a", port: 1, protocol: "TCP" }, { name: "b", port: 2, protocol: "TCP" }];
+const [a, b] = [
+  { name: "a", port: 1, protocol: "TCP" },
+  { name: "b", port: 2, protocol: "TCP" },
+];
 const spec = { theirs: 1, ours: 2, selector: { x: "1", y: "2" }, listeners: [a, b] };
 const item = { ".": {}, "f:name": {}, "f:port": {}, "f:protocol": {} };
 const managers = [
-  { manager: "kubectl", operation: "Apply", fieldsV1: { "f:spec": { "f:theirs": {}, "f:selector": {}, "f:listeners": { 'k:{"name":"a"}': item, 'k:{"name":"b"}': item } } } },
+  {
+    manager: "kubectl",
+    operation: "Apply",
+    fieldsV1: {
+      "f:spec": { "f:theirs": {}, "f:selector": {}, "f:listeners": { 'k:{"name":"a"}': item, 'k:{"name":"b"}': item } },
+    },
+  },
   { manager: "dashboard", operation: "Apply", fieldsV1: { "f:spec": { "f:ours": {} } } },
 ];
 const object = (spec: object | undefined) => ({ apiVersion: "v1", kind: "Example", metadata: { name: "one" }, spec });
-const edit = (changes: object) => applyConfiguration(object(spec), object({ ...spec, ...changes }), managers, "dashboard");
+const edit = (changes: object) =>
+  applyConfiguration(object(spec), object({ ...spec, ...changes }), managers, "dashboard");
 
 it.each([
   ["a changed field", { theirs: 3 }, { theirs: 3, ours: 2 }],
@@ -21,6 +31,9 @@ it.each([
   expect(edit(changes)).toEqual(object(sent));
 });
 
-it.each([{ theirs: undefined }, { theirs: null }, { listeners: [a] }, { listeners: [b, a] }, { listeners: [a, b, b] }])("has no apply for %o", (changes) => {
-  expect(edit(changes)).toBeUndefined();
-});
+it.each([{ theirs: undefined }, { theirs: null }, { listeners: [a] }, { listeners: [b, a] }, { listeners: [a, b, b] }])(
+  "has no apply for %o",
+  (changes) => {
+    expect(edit(changes)).toBeUndefined();
+  },
+);

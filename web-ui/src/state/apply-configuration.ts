@@ -24,21 +24,34 @@ type Fields = Record<string, unknown>;
 
 const NOT_APPLICABLE = Symbol();
 
-const isFields = (value: unknown): value is Fields => typeof value === "object" && value !== null && !Array.isArray(value);
+const isFields = (value: unknown): value is Fields =>
+  typeof value === "object" && value !== null && !Array.isArray(value);
 const isSame = (one: unknown, other: unknown): boolean => JSON.stringify(one) === JSON.stringify(other);
 
 /** Undefined if an apply cannot make the edit: above all, it cannot remove a field that another manager owns. */
-export function applyConfiguration(before: Thing, after: Thing, managers: ManagedFields[], manager: string): Thing | undefined {
+export function applyConfiguration(
+  before: Thing,
+  after: Thing,
+  managers: ManagedFields[],
+  manager: string,
+): Thing | undefined {
   if (managers.length === 0) return undefined;
   const own = managers.find((entry) => entry.manager === manager && entry.operation === "Apply");
   const others = managers.filter((entry) => entry !== own).flatMap((entry) => entry.fieldsV1 ?? []);
   const fields = ofFields({ ...before }, { ...after }, { own: own?.fieldsV1, others });
   if (fields === NOT_APPLICABLE) return undefined;
-  const metadata = { ...(fields.metadata as Fields | undefined), name: before.metadata?.name, namespace: before.metadata?.namespace };
+  const metadata = {
+    ...(fields.metadata as Fields | undefined),
+    name: before.metadata?.name,
+    namespace: before.metadata?.namespace,
+  };
   return { ...fields, apiVersion: after.apiVersion, kind: after.kind, metadata } as Thing;
 }
 
-const below = ({ own, others }: Owners, element: string): Owners => ({ own: own?.[element], others: others.flatMap((set) => set[element] ?? []) });
+const below = ({ own, others }: Owners, element: string): Owners => ({
+  own: own?.[element],
+  others: others.flatMap((set) => set[element] ?? []),
+});
 
 /** What to send for a value; undefined for nothing. */
 function ofValue(before: unknown, after: unknown, owners: Owners): unknown {
@@ -51,14 +64,18 @@ function ofValue(before: unknown, after: unknown, owners: Owners): unknown {
   // A value that is owned without its parts is atomic.
   if (sets.length > 0 && elements.length === 0) return after;
   // Sending an empty container would claim it, and keep it after its other owners are gone.
-  const unlessEmpty = (value: unknown) => (others.length > 0 && (isSame(value, {}) || isSame(value, [])) ? undefined : value);
+  const unlessEmpty = (value: unknown) =>
+    others.length > 0 && (isSame(value, {}) || isSame(value, [])) ? undefined : value;
   if (isFields(before) && isFields(after)) return unlessEmpty(ofFields(before, after, owners));
-  if (Array.isArray(before) && Array.isArray(after) && elements.length > 0) return unlessEmpty(ofItems(before, after, owners, elements));
+  if (Array.isArray(before) && Array.isArray(after) && elements.length > 0)
+    return unlessEmpty(ofItems(before, after, owners, elements));
   return after;
 }
 
 function ofFields(before: Fields, after: Fields, owners: Owners): Fields | typeof NOT_APPLICABLE {
-  const entries = Object.keys({ ...before, ...after }).map((name) => [name, ofValue(before[name], after[name], below(owners, `f:${name}`))] as const);
+  const entries = Object.keys({ ...before, ...after }).map(
+    (name) => [name, ofValue(before[name], after[name], below(owners, `f:${name}`))] as const,
+  );
   if (entries.some(([, value]) => value === NOT_APPLICABLE)) return NOT_APPLICABLE;
   return Object.fromEntries(entries.filter(([, value]) => value !== undefined));
 }
@@ -72,7 +89,14 @@ function ofItems(before: unknown[], after: unknown[], owners: Owners, elements: 
   const [old, wanted] = [index(before), index(after)];
   const kept = [...old.keys()].filter((element) => wanted.has(element));
   // Duplicate keys and a new order would be lost.
-  if (wanted.size < after.length || !isSame(kept, [...wanted.keys()].filter((element) => old.has(element)))) return NOT_APPLICABLE;
+  if (
+    wanted.size < after.length ||
+    !isSame(
+      kept,
+      [...wanted.keys()].filter((element) => old.has(element)),
+    )
+  )
+    return NOT_APPLICABLE;
   const items: Fields[] = [];
   for (const [element, item] of new Map([...old, ...wanted])) {
     const value = ofValue(old.get(element), wanted.get(element), below(owners, element));

@@ -37,6 +37,8 @@ export function closedSelector(filter: ClosedFilter): string {
 
 /** The same search as a filter of the active sessions, as far as closed ones have its fields. */
 export function closedFilterOf(text: string): ClosedFilter {
-  const terms = wordsOf(text).map((word) => (asNetwork(word) ? [/^(\[.*\]|[\d.]*):\d+$/.test(word) ? "address" : "client", word] : word.split("=")));
+  const terms = wordsOf(text).map((word) =>
+    asNetwork(word) ? [/^(\[.*\]|[\d.]*):\d+$/.test(word) ? "address" : "client", word] : word.split("="),
+  );
   return Object.fromEntries(terms.filter(([name]) => TEXT_FILTERS.some(({ key }) => key === name))) as ClosedFilter;
 }

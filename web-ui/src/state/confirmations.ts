@@ -12,18 +12,26 @@ const MAX_NAMED = 3;
 
 export const numberOf = ({ spec }: Revision): number => spec?.number ?? 0;
 
-const objectsOf = ({ spec }: Revision): string[] => (spec?.changes ?? []).map(({ kind, namespace, name }) => `${kind} ${namespace ? `${namespace}/` : ""}${name}`);
+const objectsOf = ({ spec }: Revision): string[] =>
+  (spec?.changes ?? []).map(({ kind, namespace, name }) => `${kind} ${namespace ? `${namespace}/` : ""}${name}`);
 
 export function summaryOf(revision: Revision): string {
-  const all = objectsOf(revision).map((object, index) => `${object} ${revision.spec?.changes?.[index]?.action?.toLowerCase()}`);
+  const all = objectsOf(revision).map(
+    (object, index) => `${object} ${revision.spec?.changes?.[index]?.action?.toLowerCase()}`,
+  );
   return `${all.slice(0, MAX_NAMED).join(", ")}${all.length > MAX_NAMED ? ` and ${all.length - MAX_NAMED} more` : ""}, by ${revision.spec?.author}`;
 }
 
-const list = async (fieldSelector: string) => (await ask<List<Revision>>(collection(resources.revision), { query: { fieldSelector, ...OWN_STATE } })).body.items;
+const list = async (fieldSelector: string) =>
+  (await ask<List<Revision>>(collection(resources.revision), { query: { fieldSelector, ...OWN_STATE } })).body.items;
 
 /** `receivedAt` is the browser's time for `remainingSeconds`, so that a countdown does not depend on synchronized clocks. */
 export function useUnconfirmed(): { revisions: Revision[]; receivedAt: number } {
-  const { data, dataUpdatedAt } = useQuery({ queryKey: ["revisions", "unconfirmed"], refetchInterval: POLL_MS, queryFn: () => list("status.phase=AwaitingConfirmation") });
+  const { data, dataUpdatedAt } = useQuery({
+    queryKey: ["revisions", "unconfirmed"],
+    refetchInterval: POLL_MS,
+    queryFn: () => list("status.phase=AwaitingConfirmation"),
+  });
   const previous = useRef<Revision[]>([]);
   useEffect(() => {
     if (!data) return;
@@ -38,11 +46,16 @@ export function useUnconfirmed(): { revisions: Revision[]; receivedAt: number } 
 async function reportEnd(revision: Revision): Promise<void> {
   const number = numberOf(revision);
   const objects = new Set(objectsOf(revision));
-  const report = (what: string) => notify({ tone: "warn", title: `Revision ${number} ${what}`, messages: [summaryOf(revision)] });
+  const report = (what: string) =>
+    notify({ tone: "warn", title: `Revision ${number} ${what}`, messages: [summaryOf(revision)] });
   const rollbacks = await list("spec.author=system:rollback").catch(() => undefined);
   if (!rollbacks) {
     report("no longer awaits confirmation. History shows whether it was rolled back.");
-  } else if (rollbacks.some((rollback) => numberOf(rollback) > number && objectsOf(rollback).some((object) => objects.has(object)))) {
+  } else if (
+    rollbacks.some(
+      (rollback) => numberOf(rollback) > number && objectsOf(rollback).some((object) => objects.has(object)),
+    )
+  ) {
     markUndone(number);
     report("was not confirmed in time, and the cluster rolled it back.");
   }

@@ -38,12 +38,41 @@ export interface ExposeForm {
   backendPolicy: string;
 }
 
-export const FORWARDING_MODES: [string, string][] = [["", "the pool’s, or Proxy"], ...settingOf("BackendTrafficPolicy", "forwarding.mode").values.map((mode): [string, string] => [mode, mode])];
+export const FORWARDING_MODES: [string, string][] = [
+  ["", "the pool’s, or Proxy"],
+  ...settingOf("BackendTrafficPolicy", "forwarding.mode").values.map((mode): [string, string] => [mode, mode]),
+];
 
 /** The label of the check's argument, for the checks that have one. */
-export const ARGUMENTS: Record<string, string | undefined> = { HTTP: "Path", HTTPS: "Path", DNS: "Zone", GRPC: "gRPC service" };
+export const ARGUMENTS: Record<string, string | undefined> = {
+  HTTP: "Path",
+  HTTPS: "Path",
+  DNS: "Zone",
+  GRPC: "gRPC service",
+};
 
-export const emptyForm = (namespace: string): ExposeForm => ({ name: "", namespace, protocol: "", ports: "", endpoints: "", standby: "", hostnames: "", addresses: "", allow: "", check: "", argument: "", forwarding: "", affinity: "", affinityGroup: "", idleTimeout: "", proxyProtocol: "", certificate: "", redirectToHTTPS: "", clientPolicy: "", backendPolicy: "" });
+export const emptyForm = (namespace: string): ExposeForm => ({
+  name: "",
+  namespace,
+  protocol: "",
+  ports: "",
+  endpoints: "",
+  standby: "",
+  hostnames: "",
+  addresses: "",
+  allow: "",
+  check: "",
+  argument: "",
+  forwarding: "",
+  affinity: "",
+  affinityGroup: "",
+  idleTimeout: "",
+  proxyProtocol: "",
+  certificate: "",
+  redirectToHTTPS: "",
+  clientPolicy: "",
+  backendPolicy: "",
+});
 
 export const list = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean);
 const isPort = (text: string): boolean => /^\d+$/.test(text) && Number(text) >= 1 && Number(text) <= 65_535;
@@ -65,7 +94,8 @@ export function endpoint(text: string): object | undefined {
 type Settings = { [field: string]: unknown };
 type Value = string | boolean | (string | number)[] | Settings | null;
 
-const isSettings = (value: unknown): value is Settings => typeof value === "object" && value !== null && !Array.isArray(value);
+const isSettings = (value: unknown): value is Settings =>
+  typeof value === "object" && value !== null && !Array.isArray(value);
 
 /** Text that is no YAML object is sent as it is, and the API says what it needs. */
 function settingsOf(text: string): Value {
@@ -81,7 +111,10 @@ function settingsOf(text: string): Value {
 /** The merge patch that turns `before` into `after`: a removed setting is null. */
 function withRemovals(after: Settings, before: unknown): Settings {
   const old = isSettings(before) ? before : {};
-  const kept = Object.entries(after).map(([field, value]): [string, unknown] => [field, isSettings(value) ? withRemovals(value, old[field]) : value]);
+  const kept = Object.entries(after).map(([field, value]): [string, unknown] => [
+    field,
+    isSettings(value) ? withRemovals(value, old[field]) : value,
+  ]);
   return Object.fromEntries([...Object.keys(old).map((field): [string, unknown] => [field, null]), ...kept]);
 }
 
@@ -114,8 +147,13 @@ function valuesOf(form: ExposeForm): Record<string, Value> {
 export function specOf(form: ExposeForm, loaded = emptyForm("")): Record<string, Value> {
   const before = valuesOf(loaded);
   const isRequired = (field: string) => ["ports", "protocol", "endpoints", "hostnames"].includes(field);
-  const changed = Object.entries(valuesOf(form)).filter(([field, value]) => JSON.stringify(value) !== JSON.stringify(before[field]) && (value !== null || !isRequired(field)));
-  return Object.fromEntries(changed.map(([field, value]) => [field, isSettings(value) ? withRemovals(value, before[field]) : value]));
+  const changed = Object.entries(valuesOf(form)).filter(
+    ([field, value]) =>
+      JSON.stringify(value) !== JSON.stringify(before[field]) && (value !== null || !isRequired(field)),
+  );
+  return Object.fromEntries(
+    changed.map(([field, value]) => [field, isSettings(value) ? withRemovals(value, before[field]) : value]),
+  );
 }
 
 export function formOf({ metadata, spec = {} }: ExposedService): ExposeForm {
@@ -144,17 +182,38 @@ export function formOf({ metadata, spec = {} }: ExposedService): ExposeForm {
   };
 }
 
-const FLAGS: Record<string, string | undefined> = { ports: "port", endpoints: "to", hostnames: "sni", addresses: "address", affinityGroup: "affinity-group", idleTimeout: "idle-timeout", proxyProtocol: "proxy-protocol", redirectToHTTPS: "redirect-to-https", clientPolicy: "client-policy", backendPolicy: "backend-policy" };
+const FLAGS: Record<string, string | undefined> = {
+  ports: "port",
+  endpoints: "to",
+  hostnames: "sni",
+  addresses: "address",
+  affinityGroup: "affinity-group",
+  idleTimeout: "idle-timeout",
+  proxyProtocol: "proxy-protocol",
+  redirectToHTTPS: "redirect-to-https",
+  clientPolicy: "client-policy",
+  backendPolicy: "backend-policy",
+};
 
 /** The command that sends the same request. */
 export function exposeCommand(form: ExposeForm, loaded: ExposeForm | undefined, force: boolean): string {
-  const entries = Object.entries(specOf(form, loaded)).map(([field, value]) => ({ flag: FLAGS[field] ?? field, value }));
+  const entries = Object.entries(specOf(form, loaded)).map(([field, value]) => ({
+    flag: FLAGS[field] ?? field,
+    value,
+  }));
   const flags = entries.flatMap(({ flag, value }) => {
     if (flag === "protocol") return value === "UDP" ? ["--udp"] : [];
     if (value === true) return [`--${flag}`];
     if (isSettings(value)) return [`--${flag} ${word(JSON.stringify(value))}`];
-    return value === null ? [] : [flag === "port" ? String(value) : value].flat().map((one) => `--${flag} ${word(String(one))}`);
+    return value === null
+      ? []
+      : [flag === "port" ? String(value) : value].flat().map((one) => `--${flag} ${word(String(one))}`);
   });
   const reset = entries.flatMap(({ flag, value }) => (value === null ? flag : []));
-  return [`guideway expose ${word(form.name)} -n ${word(form.namespace)}`, ...flags, ...(reset.length > 0 ? [`--reset ${reset.join(",")}`] : []), ...(force ? ["--force-conflicts"] : [])].join(" ");
+  return [
+    `guideway expose ${word(form.name)} -n ${word(form.namespace)}`,
+    ...flags,
+    ...(reset.length > 0 ? [`--reset ${reset.join(",")}`] : []),
+    ...(force ? ["--force-conflicts"] : []),
+  ].join(" ");
 }

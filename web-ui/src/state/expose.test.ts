@@ -5,21 +5,45 @@ const form = (fields: Partial<ExposeForm>): ExposeForm => ({ ...emptyForm("shop"
 
 describe("the Expose form", () => {
   it("sends only the fields that are filled in, so that an update keeps the others", () => {
-    expect(specOf(form({ endpoints: "10.0.0.1:80, [::1]:81\ndb.lan\n" }))).toEqual({ endpoints: ["10.0.0.1:80", "[::1]:81", "db.lan"] });
-    expect(specOf(form({ ports: "500, x", check: "HTTP", argument: "/Up" }))).toEqual({ ports: [500, "x"], check: "http:/Up" });
+    expect(specOf(form({ endpoints: "10.0.0.1:80, [::1]:81\ndb.lan\n" }))).toEqual({
+      endpoints: ["10.0.0.1:80", "[::1]:81", "db.lan"],
+    });
+    expect(specOf(form({ ports: "500, x", check: "HTTP", argument: "/Up" }))).toEqual({
+      ports: [500, "x"],
+      check: "http:/Up",
+    });
   });
 
   it("does not send the fields that it hides", () => {
-    const udp = form({ protocol: "UDP", ports: "53,54", hostnames: "a.example", check: "NTP", argument: "x", affinityGroup: "example!" });
+    const udp = form({
+      protocol: "UDP",
+      ports: "53,54",
+      hostnames: "a.example",
+      check: "NTP",
+      argument: "x",
+      affinityGroup: "example!",
+    });
     expect(exposeCommand(udp, undefined, false)).toBe("guideway expose db -n shop --port 53,54 --udp --check ntp");
   });
 
   it("resets a loaded setting that is cleared", () => {
-    const loaded = formOf({ metadata: { name: "db", namespace: "shop" }, spec: { ports: [80], protocol: "TCP", endpoints: ["a:80"], check: "dns:a.example", affinity: true, idleTimeout: "5m" } });
+    const loaded = formOf({
+      metadata: { name: "db", namespace: "shop" },
+      spec: {
+        ports: [80],
+        protocol: "TCP",
+        endpoints: ["a:80"],
+        check: "dns:a.example",
+        affinity: true,
+        idleTimeout: "5m",
+      },
+    });
     expect(specOf(loaded, loaded)).toEqual({});
     const edited: ExposeForm = { ...loaded, ports: "", standby: "b:80", affinity: "", idleTimeout: " " };
     expect(specOf(edited, loaded)).toEqual({ standby: ["b:80"], affinity: null, idleTimeout: null });
-    expect(exposeCommand(edited, loaded, true)).toBe("guideway expose db -n shop --standby b:80 --reset affinity,idle-timeout --force-conflicts");
+    expect(exposeCommand(edited, loaded, true)).toBe(
+      "guideway expose db -n shop --standby b:80 --reset affinity,idle-timeout --force-conflicts",
+    );
   });
 
   it("offers every check of the table of fields", () => {

@@ -40,7 +40,8 @@ export interface Group {
 const byKey: Order = (one, other) => statsKey(one).localeCompare(statsKey(other), "en", { numeric: true });
 const membersOf = ({ head, listeners, endpoints }: Group): TrafficStats[] => [head, ...listeners, ...endpoints];
 
-export const isIdle = ({ status }: TrafficStats): boolean => !status?.total?.activeSessions && !status?.total?.rates?.sessions;
+export const isIdle = ({ status }: TrafficStats): boolean =>
+  !status?.total?.activeSessions && !status?.total?.rates?.sessions;
 
 /** An unused listener or route must not displace a busy one. */
 const urgency = (stats: TrafficStats): number => Math.max(1, severity(stats));
@@ -49,12 +50,18 @@ const urgency = (stats: TrafficStats): number => Math.max(1, severity(stats));
 export function flowGroups(items: TrafficStats[], pools: Pool[], metric: Metric): Group[] {
   // Sorted by exact traffic, the groups would move at every poll.
   const magnitude = ({ head }: Group) => (isIdle(head) ? -1 : Math.round(Math.log10(1 + metric(head))));
-  return groupsOf(items, pools).sort((one, other) => urgency(other.head) - urgency(one.head) || magnitude(other) - magnitude(one) || byKey(one.head, other.head));
+  return groupsOf(items, pools).sort(
+    (one, other) =>
+      urgency(other.head) - urgency(one.head) || magnitude(other) - magnitude(one) || byKey(one.head, other.head),
+  );
 }
 
 /** `labelOf` names a listener by its address. */
 export function searchText(group: Group, labelOf: (key: string) => string): string {
-  return membersOf(group).map(statsKey).flatMap((key) => [key, labelOf(key)]).join(" ");
+  return membersOf(group)
+    .map(statsKey)
+    .flatMap((key) => [key, labelOf(key)])
+    .join(" ");
 }
 
 /** Lays out one page of groups. */
@@ -74,10 +81,14 @@ export function layoutFlow(groups: Group[], metric: Metric): Flow {
   };
   let rows = 0;
   for (const { head, listeners, endpoints } of shown) {
-    const columns = head.spec?.listener ? [[head]] : [limited(listeners).filter((stats) => !nodes.has(stats)), [head], limited(endpoints)];
+    const columns = head.spec?.listener
+      ? [[head]]
+      : [limited(listeners).filter((stats) => !nodes.has(stats)), [head], limited(endpoints)];
     const height = Math.max(...columns.map((members) => members.length));
     for (const [column, members] of columns.entries()) {
-      members.forEach((stats, index) => nodes.set(stats, { key: statsKey(stats), stats, column, row: rows + (height - members.length) / 2 + index }));
+      members.forEach((stats, index) =>
+        nodes.set(stats, { key: statsKey(stats), stats, column, row: rows + (height - members.length) / 2 + index }),
+      );
     }
     rows += height;
     // Nodes do not count per pair of listener and route, so a route's traffic is split in proportion to its listeners'.
@@ -96,7 +107,11 @@ function groupsOf(items: TrafficStats[], pools: Pool[]): Group[] {
     const listeners = (spec?.listeners ?? []).flatMap((listener) => index.get(statsKey({ spec: { listener } })) ?? []);
     parents.set(key, new Set([...(parents.get(key) ?? []), ...listeners]));
   }
-  const routes = groupByRoute(items, () => 0).map(({ route, endpoints }) => ({ head: route, endpoints, listeners: [...(parents.get(statsKey(route)) ?? [])] }));
+  const routes = groupByRoute(items, () => 0).map(({ route, endpoints }) => ({
+    head: route,
+    endpoints,
+    listeners: [...(parents.get(statsKey(route)) ?? [])],
+  }));
   const attached = new Set(routes.flatMap(({ listeners }) => listeners));
   const others = items.filter((stats) => stats.spec?.listener && !attached.has(stats));
   return [...routes, ...others.map((head) => ({ head, listeners: [], endpoints: [] }))];

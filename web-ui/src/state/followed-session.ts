@@ -24,7 +24,11 @@ export interface Sample {
 export function ratesOf(earlier: Sample[], now: Sample): Rates | undefined {
   const before = earlier.findLast(({ at }) => now.at - at >= REFRESH_EVERY);
   if (!before) return undefined;
-  const rate = (counter: keyof Rates) => Math.round((Math.max(0, (now.session.status?.[counter] ?? 0) - (before.session.status?.[counter] ?? 0)) * 1000) / (now.at - before.at));
+  const rate = (counter: keyof Rates) =>
+    Math.round(
+      (Math.max(0, (now.session.status?.[counter] ?? 0) - (before.session.status?.[counter] ?? 0)) * 1000) /
+        (now.at - before.at),
+    );
   return Object.fromEntries(COUNTERS.map((counter) => [counter, rate(counter)])) as Rates;
 }
 
@@ -36,7 +40,11 @@ export function useFollowedSession(namespace: string, name: string) {
   const found = useQuery({
     queryKey: ["session", namespace, name],
     queryFn: async ({ signal }) => {
-      const sample = { session: (await ask<Session>(path(resources.session, name, namespace), { query: { rates: false }, signal })).body, at: Date.now() };
+      const sample = {
+        session: (await ask<Session>(path(resources.session, name, namespace), { query: { rates: false }, signal }))
+          .body,
+        at: Date.now(),
+      };
       const earlier = samples.current.filter(({ session }) => session.metadata?.name === name);
       samples.current = [...earlier.slice(-5), sample];
       return { ...sample, rates: ratesOf(earlier, sample) };
@@ -52,11 +60,18 @@ export function useFollowedSession(namespace: string, name: string) {
     enabled: ended,
     refetchInterval: ({ state }) => (state.data?.closed || state.dataUpdateCount >= TRIES ? false : EVERY),
     queryFn: async ({ signal }) => {
-      const first = async <T>(at: string, fieldSelector: string) => (await ask<List<T>>(at, { query: { fieldSelector }, signal })).body.items[0];
+      const first = async <T>(at: string, fieldSelector: string) =>
+        (await ask<List<T>>(at, { query: { fieldSelector }, signal })).body.items[0];
       const closed = await first<ClosedSession>(collection(resources.closedSession, namespace), `spec.session=${name}`);
       if (closed) isClosed.current = name;
       const same = spec && `spec.client=${spec.client},spec.protocol=${spec.protocol},spec.route=${spec.route ?? ""}`;
-      return { closed, successor: !closed && same && spec.route ? await first<Session>(collection(resources.session, namespace), same) : undefined };
+      return {
+        closed,
+        successor:
+          !closed && same && spec.route
+            ? await first<Session>(collection(resources.session, namespace), same)
+            : undefined,
+      };
     },
   });
   const successor = (ended ? after.data : undefined)?.successor?.metadata?.name;

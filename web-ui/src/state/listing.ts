@@ -10,7 +10,12 @@ export interface ListPage<T> {
 }
 
 /** Keeps the items whose text has every word of `search`, in any case, or that match it in another way. */
-export function searched<T>(items: T[], search: string, textOf: (item: T) => string, matches?: (item: T, word: string) => boolean): T[] {
+export function searched<T>(
+  items: T[],
+  search: string,
+  textOf: (item: T) => string,
+  matches?: (item: T, word: string) => boolean,
+): T[] {
   const words = search.toLowerCase().split(/\s+/).filter(Boolean);
   if (words.length === 0) return items;
   return items.filter((item) => {

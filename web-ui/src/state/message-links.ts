@@ -4,11 +4,15 @@ import { formatPlace } from "./route";
 export type Piece = { text: string } | { code: string } | { text: string; href: string };
 
 function pageOf(command: string, route: string | undefined): Piece | undefined {
-  const link = (text: string, page: string, query: Record<string, string | undefined> = {}) => ({ text, href: formatPlace([page], query) });
+  const link = (text: string, page: string, query: Record<string, string | undefined> = {}) => ({
+    text,
+    href: formatPlace([page], query),
+  });
   const words = /^(?:guideway|kubectl) (.+)$/.exec(command)?.[1] ?? "";
   const argumentOf = (pattern: RegExp) => pattern.exec(words)?.[1];
   if (words === "get endpointhealths") return link("the Health page", "health", { search: route });
-  if (words === "get sessiongroups") return link("the list of clients", "sessions", { group: "client", filter: route && `route=${route}` });
+  if (words === "get sessiongroups")
+    return link("the list of clients", "sessions", { group: "client", filter: route && `route=${route}` });
   if (words === "get sessions") return link("the Sessions page", "sessions", { filter: route && `route=${route}` });
   if (words === "get closedsessions") return link("the closed sessions", "closed", { route, show: "errors" });
   if (words === "stats") return link("the Statistics page", "statistics", { search: route });
@@ -24,8 +28,13 @@ function pageOf(command: string, route: string | undefined): Piece | undefined {
 
 /** Commands without a page, such as those to run on a node's or an endpoint's host, stay code. */
 export function pieces(message: string, route?: string): Piece[] {
-  return message.split(/`([^`]+)`/).map((text, index) => (index % 2 === 0 ? { text } : (pageOf(text, route) ?? { code: text })));
+  return message
+    .split(/`([^`]+)`/)
+    .map((text, index) => (index % 2 === 0 ? { text } : (pageOf(text, route) ?? { code: text })));
 }
 
 /** A message for a tooltip or a toast, which cannot have links. */
-export const plainText = (message = ""): string => pieces(message).map((piece) => ("code" in piece ? `\`${piece.code}\`` : piece.text)).join("");
+export const plainText = (message = ""): string =>
+  pieces(message)
+    .map((piece) => ("code" in piece ? `\`${piece.code}\`` : piece.text))
+    .join("");

@@ -2,7 +2,8 @@
 
 /** Zeros and ones; undefined if the text is no IP address. */
 function bitsOf(text: string): string | undefined {
-  const digits = (parts: string[], radix: number, width: number) => parts.map((part) => parseInt(part, radix).toString(2).padStart(width, "0")).join("");
+  const digits = (parts: string[], radix: number, width: number) =>
+    parts.map((part) => parseInt(part, radix).toString(2).padStart(width, "0")).join("");
   if (/^(\d{1,3}\.){3}\d{1,3}$/.test(text)) return digits(text.split("."), 10, 8);
   // The URL parser writes an IPv6 address in groups of hexadecimal digits.
   const canonical = URL.canParse(`http://[${text}]`) ? new URL(`http://[${text}]`).hostname.slice(1, -1) : undefined;

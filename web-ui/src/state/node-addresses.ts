@@ -12,7 +12,9 @@ export function ownAddress({ status }: Node): string {
 /** One line for each address that only this node announces. Those that several nodes announce by BGP are counted. */
 export function announcedBy(node: string, addresses: FloatingAddress[]): string[] {
   const announced = addresses.filter(({ status }) => status?.nodes?.includes(node));
-  const owned = announced.filter(({ status }) => status?.nodes?.length === 1).map(({ metadata }) => metadata?.name ?? "");
+  const owned = announced
+    .filter(({ status }) => status?.nodes?.length === 1)
+    .map(({ metadata }) => metadata?.name ?? "");
   const lines = owned.slice(0, MAX_NAMED);
   if (owned.length > MAX_NAMED) lines.push(`and ${owned.length - MAX_NAMED} more`);
   if (announced.length > owned.length) lines.push(`${announced.length - owned.length} shared (ECMP)`);

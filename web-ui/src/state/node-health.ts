@@ -2,7 +2,8 @@
 import type { Node } from "../api/types";
 
 /** Whether the node reported its own status. Otherwise its role is the last known one. */
-export const answers = (node: Node): boolean => node.status?.live === true && node.status.conditions?.[0]?.status !== "Unknown";
+export const answers = (node: Node): boolean =>
+  node.status?.live === true && node.status.conditions?.[0]?.status !== "Unknown";
 
 export function nodeHealth(nodes: Node[]) {
   return {

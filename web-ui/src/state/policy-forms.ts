@@ -28,7 +28,8 @@ const probe: Field = {
     // The API refuses the settings of another type.
     if (type !== before) for (const name of ["secretRef", "role"]) set(spec, `${ACTIVE}.${name}`, undefined);
     const keepsTls = chosen === "HTTPS" || (OVER_TLS.includes(type) && OVER_TLS.includes(before));
-    for (const other of CHECK_TYPES) if (other !== type && !(other === "TLS" && keepsTls)) set(spec, `${ACTIVE}.${other.toLowerCase()}`, undefined);
+    for (const other of CHECK_TYPES)
+      if (other !== type && !(other === "TLS" && keepsTls)) set(spec, `${ACTIVE}.${other.toLowerCase()}`, undefined);
     if (chosen === "HTTPS" && !get(spec, `${ACTIVE}.tls`)) set(spec, `${ACTIVE}.tls`, UNVERIFIED);
   },
 };
@@ -36,17 +37,29 @@ const probe: Field = {
 const overTls: Field = {
   label: "Over TLS",
   hint: "A new setting accepts any certificate.",
-  options: [["", "no"], ["yes", "yes"]],
+  options: [
+    ["", "no"],
+    ["yes", "yes"],
+  ],
   when: (values) => OVER_TLS.includes(values[probe.label] ?? ""),
   read: (spec) => (get(spec, `${ACTIVE}.tls`) && OVER_TLS.includes(probeOf(spec)) ? "yes" : ""),
   write: (spec, text) => set(spec, `${ACTIVE}.tls`, text ? UNVERIFIED : undefined),
 };
 
-const ofProbe = (field: Field, type?: string): Field => ({ ...field, when: (values) => (type ? values[probe.label]?.replace("HTTPS", "HTTP") === type : values[probe.label] !== "") });
+const ofProbe = (field: Field, type?: string): Field => ({
+  ...field,
+  when: (values) => (type ? values[probe.label]?.replace("HTTPS", "HTTP") === type : values[probe.label] !== ""),
+});
 
 function payload(name: string, label: string, hint: string): Field {
   const path = `${ACTIVE}.udp.${name}`;
-  return ofProbe({ ...backend.text(`${path}.text`, label, hint), write: (spec, text) => set(spec, path, text ? { type: "Text", text } : undefined) }, "UDP");
+  return ofProbe(
+    {
+      ...backend.text(`${path}.text`, label, hint),
+      write: (spec, text) => set(spec, path, text ? { type: "Text", text } : undefined),
+    },
+    "UDP",
+  );
 }
 
 const health: Field[] = [
@@ -65,7 +78,10 @@ const health: Field[] = [
   {
     label: "Passive check",
     hint: "Ejects endpoints whose sessions fail.",
-    options: [["", "off"], ["on", "on"]],
+    options: [
+      ["", "off"],
+      ["on", "on"],
+    ],
     read: (spec) => (get(spec, "healthCheck.passive") ? "on" : ""),
     write: (spec, text) => set(spec, "healthCheck.passive", text ? {} : undefined),
   },
@@ -105,26 +121,46 @@ interface Rule {
 const defaultAction: Field = {
   label: "Default action",
   hint: "For clients that match no CIDR.",
-  options: [["", "no ACL"], ["Deny", "Deny"], ["Allow", "Allow"]],
+  options: [
+    ["", "no ACL"],
+    ["Deny", "Deny"],
+    ["Allow", "Allow"],
+  ],
   read: (spec) => (spec.authorization ? String(get(spec, "authorization.defaultAction") ?? "Deny") : ""),
-  write: (spec, action) => (action ? set(spec, "authorization.defaultAction", action) : set(spec, "authorization", undefined)),
+  write: (spec, action) =>
+    action ? set(spec, "authorization.defaultAction", action) : set(spec, "authorization", undefined),
 };
 
 /** CIDRs stay in their rules; new ones go to a rule without a name. */
 function cidrs(action: string, label: string): Field {
   const rulesOf = (spec: Spec) => (get(spec, "authorization.rules") ?? []) as Rule[];
-  const read = (spec: Spec) => rulesOf(spec).flatMap((rule) => (rule.action === action ? rule.principal.clientCIDRs : [])).join("\n");
+  const read = (spec: Spec) =>
+    rulesOf(spec)
+      .flatMap((rule) => (rule.action === action ? rule.principal.clientCIDRs : []))
+      .join("\n");
   const write = (spec: Spec, text: string) => {
     const unplaced = new Set(list(text));
     const rules = rulesOf(spec);
     const own = rules.filter((rule) => rule.action === action);
-    for (const { principal } of own) principal.clientCIDRs = principal.clientCIDRs.filter((cidr) => unplaced.delete(cidr));
+    for (const { principal } of own)
+      principal.clientCIDRs = principal.clientCIDRs.filter((cidr) => unplaced.delete(cidr));
     const unnamed = own.find((rule) => !rule.name)?.principal;
     if (unnamed) unnamed.clientCIDRs = [...unnamed.clientCIDRs, ...unplaced];
     else rules.push({ action, principal: { clientCIDRs: [...unplaced] } });
-    set(spec, "authorization.rules", rules.filter((rule) => rule.principal.clientCIDRs.length > 0));
+    set(
+      spec,
+      "authorization.rules",
+      rules.filter((rule) => rule.principal.clientCIDRs.length > 0),
+    );
   };
-  return { label, hint: "One CIDR or address per line.", multiline: true, when: (values) => values[defaultAction.label] !== "", read, write };
+  return {
+    label,
+    hint: "One CIDR or address per line.",
+    multiline: true,
+    when: (values) => values[defaultAction.label] !== "",
+    read,
+    write,
+  };
 }
 
 interface Endpoint {
@@ -138,7 +174,11 @@ interface Endpoint {
 function endpoints(backup: boolean, label: string): Field {
   const all = (spec: Spec) => (spec.endpoints ?? []) as Endpoint[];
   const address = ({ ip, hostname, port }: Endpoint) => socket(ip ?? hostname ?? "", port);
-  const read = (spec: Spec) => all(spec).filter((one) => Boolean(one.backup) === backup).map(address).join("\n");
+  const read = (spec: Spec) =>
+    all(spec)
+      .filter((one) => Boolean(one.backup) === backup)
+      .map(address)
+      .join("\n");
   const write = (spec: Spec, text: string, original: Spec) => {
     const own = list(text).map((typed) => {
       const found = all(original).find((one) => address(one) === typed) ?? endpoint(typed);
@@ -158,14 +198,40 @@ const standby = [
   backend.choice("standby.failback", "Failback", "What happens to standby sessions when a primary is back."),
 ];
 
-const forwarding: Field[] = [{ ...fieldsOf("BackendTrafficPolicy").text("forwarding.mode", "Mode"), hint: "Existing sessions keep their mode.", options: FORWARDING_MODES }];
+const forwarding: Field[] = [
+  {
+    ...fieldsOf("BackendTrafficPolicy").text("forwarding.mode", "Mode"),
+    hint: "Existing sessions keep their mode.",
+    options: FORWARDING_MODES,
+  },
+];
 
 export const FORMS = {
-  health: { title: "Health check", lead: "Every node probes each endpoint, and avoids those that fail.", fields: health },
-  limits: { title: "Limits", lead: "Each node enforces these limits independently, unless their scope is Cluster.", fields: limits },
-  acl: { title: "ACL", lead: "The matching CIDR with the longest prefix decides.", fields: [defaultAction, cidrs("Allow", "Allowed clients"), cidrs("Deny", "Denied clients")] },
-  forwarding: { title: "Forwarding", lead: "Auto uses NAT where it works, and the proxy elsewhere. NAT needs a floating address. DirectReturn needs the listener’s address on each endpoint’s loopback.", fields: forwarding },
-  standby: { title: "Standby", lead: "Standby endpoints take traffic only while no primary endpoint answers.", fields: standby },
+  health: {
+    title: "Health check",
+    lead: "Every node probes each endpoint, and avoids those that fail.",
+    fields: health,
+  },
+  limits: {
+    title: "Limits",
+    lead: "Each node enforces these limits independently, unless their scope is Cluster.",
+    fields: limits,
+  },
+  acl: {
+    title: "ACL",
+    lead: "The matching CIDR with the longest prefix decides.",
+    fields: [defaultAction, cidrs("Allow", "Allowed clients"), cidrs("Deny", "Denied clients")],
+  },
+  forwarding: {
+    title: "Forwarding",
+    lead: "Auto uses NAT where it works, and the proxy elsewhere. NAT needs a floating address. DirectReturn needs the listener’s address on each endpoint’s loopback.",
+    fields: forwarding,
+  },
+  standby: {
+    title: "Standby",
+    lead: "Standby endpoints take traffic only while no primary endpoint answers.",
+    fields: standby,
+  },
 };
 
 export type FormName = keyof typeof FORMS;

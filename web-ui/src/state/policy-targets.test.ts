@@ -1,18 +1,32 @@
 import { expect, it } from "vitest";
 import { type Configured, describe, editOf, targetsOf } from "./policy-targets";
 
-const object = (kind: string, name: string, spec: Configured["spec"], creationTimestamp = "2"): Configured => ({ kind, metadata: { name, namespace: "shop", creationTimestamp }, spec });
+const object = (kind: string, name: string, spec: Configured["spec"], creationTimestamp = "2"): Configured => ({
+  kind,
+  metadata: { name, namespace: "shop", creationTimestamp },
+  spec,
+});
 const ref = (kind: string, name: string, sectionName?: string) => ({ kind, namespace: "shop", name, sectionName });
 const gateway = object("Gateway", "edge", { listeners: [{ name: "sql" }] });
 const route = object("TCPRoute", "db", { rules: [{ backendRefs: [ref("Backend", "db")] }] });
 const backend = object("Backend", "db", {});
-const acl = object("ClientTrafficPolicy", "edge-sql", { targetRefs: [ref("Gateway", "edge")], authorization: { defaultAction: "Deny" } }, "1");
+const acl = object(
+  "ClientTrafficPolicy",
+  "edge-sql",
+  { targetRefs: [ref("Gateway", "edge")], authorization: { defaultAction: "Deny" } },
+  "1",
+);
 
 it("edits the policy that has the form's settings, and otherwise the oldest", () => {
   const limit = object("ClientTrafficPolicy", "limit", { targetRefs: [ref("Gateway", "edge")], connection: {} });
   const plain = object("ClientTrafficPolicy", "plain", { targetRefs: [ref("Gateway", "edge")] });
-  const edited = (all: Configured[], addUp: boolean) => editOf("limits", ref("Gateway", "edge"), [gateway, ...all], addUp)?.object;
-  expect([edited([limit, acl], true), edited([plain, acl], true), edited([limit, acl], false)]).toEqual([limit, acl, acl]);
+  const edited = (all: Configured[], addUp: boolean) =>
+    editOf("limits", ref("Gateway", "edge"), [gateway, ...all], addUp)?.object;
+  expect([edited([limit, acl], true), edited([plain, acl], true), edited([limit, acl], false)]).toEqual([
+    limit,
+    acl,
+    acl,
+  ]);
 });
 
 it("leaves a Gateway's ACL out of a listener's new policy, which gets an unused name", () => {
@@ -22,13 +36,21 @@ it("leaves a Gateway's ACL out of a listener's new policy, which gets an unused 
 });
 
 it("copies that ACL until policies add up", () => {
-  expect(editOf("limits", ref("Gateway", "edge", "sql"), [gateway, acl], false)?.object.spec.authorization).toEqual({ defaultAction: "Deny" });
+  expect(editOf("limits", ref("Gateway", "edge", "sql"), [gateway, acl], false)?.object.spec.authorization).toEqual({
+    defaultAction: "Deny",
+  });
 });
 
 it("edits the health check that is in force", () => {
-  const policy = (kind: string) => object("BackendTrafficPolicy", "db", { targetRefs: [ref(kind, "db")], healthCheck: {} });
-  expect(targetsOf("health", [route, backend, object("Backend", "other", {})], route).map(describe)).toEqual(["Backend shop/db", "TCPRoute shop/db"]);
+  const policy = (kind: string) =>
+    object("BackendTrafficPolicy", "db", { targetRefs: [ref(kind, "db")], healthCheck: {} });
+  expect(targetsOf("health", [route, backend, object("Backend", "other", {})], route).map(describe)).toEqual([
+    "Backend shop/db",
+    "TCPRoute shop/db",
+  ]);
   expect(targetsOf("health", [route, backend, policy("TCPRoute")], route).map(describe)).toEqual(["TCPRoute shop/db"]);
   expect(editOf("health", ref("Backend", "db"), [route, backend], true)?.object).toBe(backend);
-  expect(editOf("health", ref("Backend", "db"), [route, backend, policy("Backend")], true)?.object).toEqual(policy("Backend"));
+  expect(editOf("health", ref("Backend", "db"), [route, backend, policy("Backend")], true)?.object).toEqual(
+    policy("Backend"),
+  );
 });

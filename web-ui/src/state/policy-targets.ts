@@ -15,7 +15,12 @@ export interface Target {
 
 /** A Gateway, ListenerSet, route, Backend or policy. */
 export interface Configured extends Thing {
-  spec: Spec & { targetRefs?: Target[]; parentRef?: Target; listeners?: { name: string }[]; rules?: { name?: string; backendRefs?: Target[] }[] };
+  spec: Spec & {
+    targetRefs?: Target[];
+    parentRef?: Target;
+    listeners?: { name: string }[];
+    rules?: { name?: string; backendRefs?: Target[] }[];
+  };
   status?: { ancestors?: { conditions: { reason?: string }[] }[] };
 }
 
@@ -29,34 +34,59 @@ export interface Edit {
 
 const ROUTES = ["TCPRoute", "UDPRoute", "TLSRoute"];
 const GATEWAYS = ["Gateway", "ListenerSet"];
-const KINDS: Record<FormName, string[]> = { health: ["Backend", ...ROUTES], limits: GATEWAYS, acl: GATEWAYS, forwarding: ROUTES, standby: ["Backend"] };
+const KINDS: Record<FormName, string[]> = {
+  health: ["Backend", ...ROUTES],
+  limits: GATEWAYS,
+  acl: GATEWAYS,
+  forwarding: ROUTES,
+  standby: ["Backend"],
+};
 /** The fields below `spec` that each form edits. */
-const FIELDS: Record<FormName, string[]> = { health: ["healthCheck"], limits: ["connection", "udp"], acl: ["authorization"], forwarding: ["forwarding"], standby: [] };
+const FIELDS: Record<FormName, string[]> = {
+  health: ["healthCheck"],
+  limits: ["connection", "udp"],
+  acl: ["authorization"],
+  forwarding: ["forwarding"],
+  standby: [],
+};
 
 /** Whether a form edits the field with this path. */
 export const edits = (form: FormName, field: string): boolean => FIELDS[form].includes(field.split(".")[0] ?? "");
 
-export const describe = ({ kind, namespace, name, sectionName }: Target): string => `${kind} ${namespace}/${name}${sectionName ? `/${sectionName}` : ""}`;
+export const describe = ({ kind, namespace, name, sectionName }: Target): string =>
+  `${kind} ${namespace}/${name}${sectionName ? `/${sectionName}` : ""}`;
 
 const refOf = ({ kind, metadata }: Thing): Target => ({ kind, namespace: metadata?.namespace, name: metadata?.name });
 const nameOf = (object: Thing): string => describe(refOf(object));
-const find = (target: Target, all: Configured[]) => all.find(({ kind, metadata }) => kind === target.kind && metadata?.name === target.name && metadata?.namespace === target.namespace);
-const targetRefs = (policy: Configured): Target[] => (policy.spec.targetRefs ?? []).map((ref) => ({ ...ref, namespace: policy.metadata?.namespace }));
+const find = (target: Target, all: Configured[]) =>
+  all.find(
+    ({ kind, metadata }) =>
+      kind === target.kind && metadata?.name === target.name && metadata?.namespace === target.namespace,
+  );
+const targetRefs = (policy: Configured): Target[] =>
+  (policy.spec.targetRefs ?? []).map((ref) => ({ ...ref, namespace: policy.metadata?.namespace }));
 
 /** The less specific targets, whose settings this one inherits. */
 function fallbacks(target: Target, all: Configured[]): Target[] {
   const { parentRef, rules } = find(target, all)?.spec ?? {};
   const refs = parentRef ? [{ kind: "Gateway", ...parentRef }] : (rules?.[0]?.backendRefs ?? []);
   const whole = target.sectionName ? [{ ...target, sectionName: undefined }] : [];
-  return [...whole, ...refs.map(({ kind = "Service", namespace = target.namespace, name }) => ({ kind, namespace, name }))];
+  return [
+    ...whole,
+    ...refs.map(({ kind = "Service", namespace = target.namespace, name }) => ({ kind, namespace, name })),
+  ];
 }
 
 /** Prefers a policy that has one of `fields`. */
 function policyOf(target: Target, all: Configured[], fields: string[] = []): Configured | undefined {
   const rule = find(target, all)?.spec.rules?.[0]?.name;
   // Timestamps have whole seconds, so the status breaks a tie.
-  const age = ({ metadata, status }: Configured) => `${metadata?.creationTimestamp} ${status?.ancestors?.some(({ conditions }) => conditions.some(({ reason }) => reason === "Conflicted")) ?? false}`;
-  const policies = (wanted: Target) => all.filter((policy) => targetRefs(policy).some((ref) => describe(ref) === describe(wanted))).sort((one, other) => age(one).localeCompare(age(other)));
+  const age = ({ metadata, status }: Configured) =>
+    `${metadata?.creationTimestamp} ${status?.ancestors?.some(({ conditions }) => conditions.some(({ reason }) => reason === "Conflicted")) ?? false}`;
+  const policies = (wanted: Target) =>
+    all
+      .filter((policy) => targetRefs(policy).some((ref) => describe(ref) === describe(wanted)))
+      .sort((one, other) => age(one).localeCompare(age(other)));
   const found = [...(rule ? policies({ ...target, sectionName: rule }) : []), ...policies(target)];
   return found.find(({ spec }) => fields.some((field) => spec[field])) ?? found[0];
 }
@@ -64,12 +94,16 @@ function policyOf(target: Target, all: Configured[], fields: string[] = []): Con
 /** The targets of a form, the best first. `within` limits them to a Gateway and its listeners, or a route and its Backends. */
 export function targetsOf(form: FormName, all: Configured[], within?: Thing): Target[] {
   const objects = KINDS[form].flatMap((kind) => all.filter((object) => object.kind === kind));
-  const targets = objects.flatMap((object) => [refOf(object), ...(object.spec.listeners ?? []).map(({ name }) => ({ ...refOf(object), sectionName: name }))]);
+  const targets = objects.flatMap((object) => [
+    refOf(object),
+    ...(object.spec.listeners ?? []).map(({ name }) => ({ ...refOf(object), sectionName: name })),
+  ]);
   if (!within) return targets;
   const own = refOf(within);
   if (form === "health" && policyOf(own, all, FIELDS.health)?.spec.healthCheck) return [own];
   const related = new Set([own, ...fallbacks(own, all)].map(describe));
-  const isBelow = (target: Target) => GATEWAYS.includes(own.kind ?? "") && fallbacks(target, all).map(describe).includes(describe(own));
+  const isBelow = (target: Target) =>
+    GATEWAYS.includes(own.kind ?? "") && fallbacks(target, all).map(describe).includes(describe(own));
   return targets.filter((target) => related.has(describe(target)) || isBelow(target));
 }
 
@@ -78,22 +112,41 @@ export function editOf(form: FormName, target: Target, all: Configured[], polici
   const object = find(target, all);
   if (!object) return undefined;
   const policy = policyOf(target, all, policiesAddUp ? FIELDS[form] : []);
-  if (form === "standby" || (target.kind === "Backend" && !policy?.spec.healthCheck)) return { resource: resources.backend, object, notes: [] };
-  const notes = form === "health" ? ["A policy’s health check replaces that of a Backend, which applies while none is set here."] : [];
+  if (form === "standby" || (target.kind === "Backend" && !policy?.spec.healthCheck))
+    return { resource: resources.backend, object, notes: [] };
+  const notes =
+    form === "health"
+      ? ["A policy’s health check replaces that of a Backend, which applies while none is set here."]
+      : [];
   const resource = KINDS[form] === GATEWAYS ? resources.clientTrafficPolicy : resources.backendTrafficPolicy;
   if (policy) {
-    if (targetRefs(policy).length > 1) notes.push(`This changes all targets of the policy: ${targetRefs(policy).map(describe).join(", ")}.`);
+    if (targetRefs(policy).length > 1)
+      notes.push(`This changes all targets of the policy: ${targetRefs(policy).map(describe).join(", ")}.`);
     return { resource, object: policy, notes };
   }
-  const hidden = policiesAddUp ? undefined : fallbacks(target, all).map((parent) => policyOf(parent, all)).find(Boolean);
-  if (hidden) notes.push(`Policies add up only after \`guideway cluster finalize\`, so the new one starts as a copy of ${nameOf(hidden)}, which it replaces here.`);
+  const hidden = policiesAddUp
+    ? undefined
+    : fallbacks(target, all)
+        .map((parent) => policyOf(parent, all))
+        .find(Boolean);
+  if (hidden)
+    notes.push(
+      `Policies add up only after \`guideway cluster finalize\`, so the new one starts as a copy of ${nameOf(hidden)}, which it replaces here.`,
+    );
   return { resource, object: newPolicy(resource, object, target, hidden?.spec, all), notes };
 }
 
-function newPolicy(resource: Resource, object: Configured, { kind, namespace = "", name, sectionName }: Target, inherited: Spec | undefined, all: Configured[]): Configured {
+function newPolicy(
+  resource: Resource,
+  object: Configured,
+  { kind, namespace = "", name, sectionName }: Target,
+  inherited: Spec | undefined,
+  all: Configured[],
+): Configured {
   const base = sectionName ? `${name}-${sectionName}` : `${name}`;
   let unused = base;
-  for (let suffix = 2; find({ kind: resource.kind, namespace, name: unused }, all); suffix += 1) unused = `${base}-${suffix}`;
+  for (let suffix = 2; find({ kind: resource.kind, namespace, name: unused }, all); suffix += 1)
+    unused = `${base}-${suffix}`;
   // With the label, `guideway expose` accepts the policy, and it is deleted with its service.
   const service = object.metadata?.labels?.[EXPOSE_LABEL];
   const metadata = { name: unused, namespace, ...(service && { labels: { [EXPOSE_LABEL]: service } }) };

@@ -9,9 +9,13 @@ interface Status {
   ancestors?: Status[];
 }
 
-const conditionsOf = ({ conditions = [], listeners = [], parents = [], ancestors = [] }: Status): Condition[] => [...[...listeners, ...parents, ...ancestors].flatMap(conditionsOf), ...conditions];
+const conditionsOf = ({ conditions = [], listeners = [], parents = [], ancestors = [] }: Status): Condition[] => [
+  ...[...listeners, ...parents, ...ancestors].flatMap(conditionsOf),
+  ...conditions,
+];
 
-const isRejection = ({ type, status }: Condition): boolean => (type === "Accepted" || type === "ResolvedRefs") && status === "False";
+const isRejection = ({ type, status }: Condition): boolean =>
+  (type === "Accepted" || type === "ResolvedRefs") && status === "False";
 
 /** One sentence for each object of a dry run that has such a condition. That of a listener is more specific than its Gateway's. */
 export const rejections = (all: Tried[]): string[] =>

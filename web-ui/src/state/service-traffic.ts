@@ -33,9 +33,16 @@ export function useServiceTraffic(service: Service): ServiceTraffic {
   const polled = usePolledList<TrafficStats>(resources.trafficStats, namespace, { fieldSelector });
   const groups = useGroups({ by: ["route", "endpoint", "protocol", "listener", "node"], namespace, fieldSelector });
   const backends = useObjects<Backend>(resources.backend).items;
-  const healths = (useHealths().data?.items ?? []).filter(({ spec }) => spec?.route === name && spec.routeKind === resource.kind);
+  const healths = (useHealths().data?.items ?? []).filter(
+    ({ spec }) => spec?.route === name && spec.routeKind === resource.kind,
+  );
   const index = indexStats(polled.error ? [] : (polled.data?.items ?? []));
-  const writers = new Map(backends.map(({ metadata, status }) => [`Backend/${metadata.namespace}/${metadata.name}`, status?.writer?.endpoint]));
+  const writers = new Map(
+    backends.map(({ metadata, status }) => [
+      `Backend/${metadata.namespace}/${metadata.name}`,
+      status?.writer?.endpoint,
+    ]),
+  );
   const endpoints = (pool ? endpointShares(route, pool, backends) : []).map((one) => ({
     ...one,
     stats: index.get(routeKey(name, protocolOf(resource), one.endpoint)),
@@ -44,10 +51,18 @@ export function useServiceTraffic(service: Service): ServiceTraffic {
   }));
   const own = groupsOf(service, groups.data?.items ?? []);
   const active: ServiceTraffic["active"] = ({ node, endpoint }) => {
-    const matching = own.filter(({ spec }) => (!node || spec?.node === node) && (!endpoint || spec?.endpoint === endpoint));
+    const matching = own.filter(
+      ({ spec }) => (!node || spec?.node === node) && (!endpoint || spec?.endpoint === endpoint),
+    );
     const sessions = matching.reduce((sum, { status }) => sum + (status?.sessions ?? 0), 0);
     return told(sessions, groups.error ? undefined : groups.data, count);
   };
   const warnings = [...new Set([...(polled.data?.warnings ?? []), ...(groups.data?.warnings ?? [])])];
-  return { stats: index.get(routeKey(name, protocolOf(resource))), endpoints, active, warnings, error: polled.error ?? groups.error };
+  return {
+    stats: index.get(routeKey(name, protocolOf(resource))),
+    endpoints,
+    active,
+    warnings,
+    error: polled.error ?? groups.error,
+  };
 }

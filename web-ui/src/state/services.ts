@@ -16,19 +16,26 @@ export interface Service extends RouteNode {
 }
 
 /** `route` is `namespace/name`. Routes of different kinds can share it. */
-export const serviceUrl = (route: string, kind?: string): string => formatPlace(["services", ...route.split("/"), ...(kind ? [kind] : [])]);
+export const serviceUrl = (route: string, kind?: string): string =>
+  formatPlace(["services", ...route.split("/"), ...(kind ? [kind] : [])]);
 
 /** The session filter of a service. A TLSRoute also has QUIC sessions, which are UDP flows. */
-export const sessionFilterOf = ({ name, resource }: Service): string => (resource.kind === "TLSRoute" ? `route=${name}` : `route=${name} protocol=${protocolOf(resource)}`);
+export const sessionFilterOf = ({ name, resource }: Service): string =>
+  resource.kind === "TLSRoute" ? `route=${name}` : `route=${name} protocol=${protocolOf(resource)}`;
 
 function servicesOf({ gateways, elsewhere, loose }: Topology): Service[] {
   const services = new Map<string, Service>();
   const add = (node: RouteNode): Service => {
-    const service = services.get(node.key) ?? { ...node, name: `${node.route.metadata?.namespace}/${node.route.metadata?.name}`, frontends: [] };
+    const service = services.get(node.key) ?? {
+      ...node,
+      name: `${node.route.metadata?.namespace}/${node.route.metadata?.name}`,
+      frontends: [],
+    };
     services.set(node.key, service);
     return service;
   };
-  for (const frontend of frontendsOf(gateways)) for (const node of frontend.listener.routes) add(node).frontends.push(frontend);
+  for (const frontend of frontendsOf(gateways))
+    for (const node of frontend.listener.routes) add(node).frontends.push(frontend);
   for (const node of [...elsewhere, ...loose]) add(node);
   return [...services.values()];
 }
@@ -43,16 +50,32 @@ export function useServices() {
   const pools = usePools();
   const found = useMemo(() => {
     const of = (resource: Resource, items: AnyRoute[]) => items.map((route) => ({ resource, route }));
-    const routes = [...of(resources.tcpRoute, tcp.items), ...of(resources.udpRoute, udp.items), ...of(resources.tlsRoute, tls.items)];
-    const tree = topology({ gateways: gateways.items, listenerSets: listenerSets.items, routes, pools: pools.data?.items ?? [] });
+    const routes = [
+      ...of(resources.tcpRoute, tcp.items),
+      ...of(resources.udpRoute, udp.items),
+      ...of(resources.tlsRoute, tls.items),
+    ];
+    const tree = topology({
+      gateways: gateways.items,
+      listenerSets: listenerSets.items,
+      routes,
+      pools: pools.data?.items ?? [],
+    });
     return { gateways: tree.gateways, services: servicesOf(tree) };
   }, [gateways.items, listenerSets.items, tcp.items, udp.items, tls.items, pools.data]);
   const lists = [gateways, listenerSets, tcp, udp, tls];
-  return { ...found, isPending: pools.isPending || lists.some(({ state, error }) => state === "loading" && !error), error: lists.find(({ error }) => error)?.error ?? pools.error };
+  return {
+    ...found,
+    isPending: pools.isPending || lists.some(({ state, error }) => state === "loading" && !error),
+    error: lists.find(({ error }) => error)?.error ?? pools.error,
+  };
 }
 
 export function useListenerLabels(): (key: string) => string {
   const gateways = useObjects<Gateway>(resources.gateway).items;
   const listenerSets = useObjects<ListenerSet>(resources.listenerSet).items;
-  return useMemo(() => listenerLabels(topology({ gateways, listenerSets, routes: [], pools: [] }).gateways), [gateways, listenerSets]);
+  return useMemo(
+    () => listenerLabels(topology({ gateways, listenerSets, routes: [], pools: [] }).gateways),
+    [gateways, listenerSets],
+  );
 }

@@ -26,7 +26,8 @@ export function serving(stats: TrafficStats | undefined): Serving {
   if (state === "Inactive" && stats?.spec?.endpoint) return NO_WEIGHT;
   if (state !== "Up") return state ? STATES[state] : UNKNOWN;
   const { errors = 0, sessions = 0 } = total?.rates ?? {};
-  if (errors > 0 && errors >= sessions * FAILING_SHARE) return { tone: errors >= sessions / 2 ? "bad" : "warn", text: "failing" };
+  if (errors > 0 && errors >= sessions * FAILING_SHARE)
+    return { tone: errors >= sessions / 2 ? "bad" : "warn", text: "failing" };
   return problems.length > 0 ? { tone: "warn", text: "serving with problems" } : STATES.Up;
 }
 
@@ -41,11 +42,15 @@ export function combined(listeners: Serving[]): Serving {
 /** `owner` is the namespace and name of the Gateway or ListenerSet. */
 export const listenerKey = (owner: string, name: string | undefined): string => `${owner}/${name}`;
 
-export const routeKey = (route: string | undefined, protocol: string | undefined, endpoint = ""): string => `${route} ${protocol} ${endpoint}`;
+export const routeKey = (route: string | undefined, protocol: string | undefined, endpoint = ""): string =>
+  `${route} ${protocol} ${endpoint}`;
 
 export function statsKey({ spec }: TrafficStats): string {
   const { listener, route, protocol, endpoint } = spec ?? {};
-  return listener ? listenerKey(`${listener.namespace}/${listener.gateway}`, listener.name) : routeKey(route, protocol, endpoint);
+  return listener
+    ? listenerKey(`${listener.namespace}/${listener.gateway}`, listener.name)
+    : routeKey(route, protocol, endpoint);
 }
 
-export const indexStats = (items: TrafficStats[]): Map<string, TrafficStats> => new Map(items.map((stats) => [statsKey(stats), stats]));
+export const indexStats = (items: TrafficStats[]): Map<string, TrafficStats> =>
+  new Map(items.map((stats) => [statsKey(stats), stats]));

@@ -22,8 +22,32 @@ export const stateLabel = (state = ""): string => STATES[state] ?? state.toLower
 
 /** The close reasons that docs/operations/statistics.md does not count as errors, and `closed` for an unknown reason. */
 const NOT_ERRORS = new Set([
-  ...["closed", "client_fin", "backend_fin", "replies_done", "max_duration", "drained", "rebalanced", "redirected", "killed", "listener_closed", "node_shutdown", "idle_timeout", "client_rst"],
-  ...["acl_denied", "banned", "client_port_conflict", "rate_limited", "connection_limit", "flow_limit", "proxy_untrusted", "no_client_certificate", "bad_client_certificate"],
+  ...[
+    "closed",
+    "client_fin",
+    "backend_fin",
+    "replies_done",
+    "max_duration",
+    "drained",
+    "rebalanced",
+    "redirected",
+    "killed",
+    "listener_closed",
+    "node_shutdown",
+    "idle_timeout",
+    "client_rst",
+  ],
+  ...[
+    "acl_denied",
+    "banned",
+    "client_port_conflict",
+    "rate_limited",
+    "connection_limit",
+    "flow_limit",
+    "proxy_untrusted",
+    "no_client_certificate",
+    "bad_client_certificate",
+  ],
 ]);
 
 export const isError = (closeReason: string): boolean => !NOT_ERRORS.has(closeReason);

@@ -4,7 +4,9 @@
 export function settings(value: unknown, path = ""): string[] {
   if (typeof value !== "object" || value === null) return [`${path}: ${String(value)}`];
   if (Array.isArray(value)) {
-    return value.some((item) => typeof item === "object") ? value.flatMap((item, index) => settings(item, `${path}[${index}]`)) : [`${path}: [${value.join(", ")}]`];
+    return value.some((item) => typeof item === "object")
+      ? value.flatMap((item, index) => settings(item, `${path}[${index}]`))
+      : [`${path}: [${value.join(", ")}]`];
   }
   const fields = Object.entries(value);
   // An empty object enables a feature with its defaults.

@@ -18,7 +18,8 @@ export interface Field {
   write: (spec: Spec, text: string, original: Spec) => void;
 }
 
-export const get = (spec: Spec | undefined, path: string): unknown => path.split(".").reduce<unknown>((value, name) => (value as Spec | undefined)?.[name], spec);
+export const get = (spec: Spec | undefined, path: string): unknown =>
+  path.split(".").reduce<unknown>((value, name) => (value as Spec | undefined)?.[name], spec);
 
 /** Undefined removes the value, and the parents that this leaves empty. */
 export function set(spec: Spec, path: string, value: unknown): void {
@@ -36,7 +37,12 @@ export function fieldsOf(kind: SettingsKind) {
   const text = (path: string, label: string, lead = ""): Field => {
     const usual = settingOf(kind, path).default;
     const hint = usual === "required" ? lead : `${lead} Default: ${usual}.`.trim();
-    return { label, hint, read: (spec) => String(get(spec, path) ?? ""), write: (spec, typed) => set(spec, path, typed || undefined) };
+    return {
+      label,
+      hint,
+      read: (spec) => String(get(spec, path) ?? ""),
+      write: (spec, typed) => set(spec, path, typed || undefined),
+    };
   };
   /** An empty field removes `section`. */
   const number = (path: string, label: string, lead = "", section = path): Field => {
@@ -49,14 +55,21 @@ export function fieldsOf(kind: SettingsKind) {
   };
   const choice = (path: string, label: string, hint = ""): Field => {
     const { default: usual, values } = settingOf(kind, path);
-    return { ...text(path, label), hint, options: values.map((value) => [value, value]), read: (spec) => String(get(spec, path) ?? usual) };
+    return {
+      ...text(path, label),
+      hint,
+      options: values.map((value) => [value, value]),
+      read: (spec) => String(get(spec, path) ?? usual),
+    };
   };
   return { text, number, choice };
 }
 
-export const readFields = (fields: Field[], spec: Spec): Values => Object.fromEntries(fields.map((field) => [field.label, field.read(spec)]));
+export const readFields = (fields: Field[], spec: Spec): Values =>
+  Object.fromEntries(fields.map((field) => [field.label, field.read(spec)]));
 
-export const shownFields = (fields: Field[], values: Values): Field[] => fields.filter((field) => field.when?.(values) ?? true);
+export const shownFields = (fields: Field[], values: Values): Field[] =>
+  fields.filter((field) => field.when?.(values) ?? true);
 
 export function writeFields(fields: Field[], original: Spec, values: Values): { spec: Spec; errors: Values } {
   const spec = structuredClone(original);

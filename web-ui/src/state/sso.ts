@@ -25,7 +25,11 @@ export async function listProviders(): Promise<Provider[]> {
 /** Leaves for the provider's sign-in page. */
 export async function startSignIn(provider: string): Promise<void> {
   const request = { provider, redirectURI: `${location.origin}/ui/` };
-  const { body } = await ask<{ url: string; transaction: string }>("/sign-in/oidc", { method: "POST", body: request, timeout: TIMEOUT });
+  const { body } = await ask<{ url: string; transaction: string }>("/sign-in/oidc", {
+    method: "POST",
+    body: request,
+    timeout: TIMEOUT,
+  });
   const pending: Pending = { transaction: body.transaction, hash: location.hash };
   sessionStorage.setItem(PENDING, JSON.stringify(pending));
   location.assign(body.url);
@@ -42,8 +46,14 @@ export async function finishSignIn(): Promise<boolean> {
   // Anybody can send a link with these parameters, so ignore one that this tab does not await.
   if (!pending) return false;
   const error = response.get("error");
-  if (error !== null) throw new Error(`The provider refused the sign-in: ${response.get("error_description") ?? error}`);
-  const body = { transaction: pending.transaction, code: response.get("code") ?? "", state: response.get("state"), iss: response.get("iss") };
+  if (error !== null)
+    throw new Error(`The provider refused the sign-in: ${response.get("error_description") ?? error}`);
+  const body = {
+    transaction: pending.transaction,
+    code: response.get("code") ?? "",
+    state: response.get("state"),
+    iss: response.get("iss"),
+  };
   await ask("/sign-in/oidc/callback", { method: "POST", body, timeout: TIMEOUT });
   return true;
 }

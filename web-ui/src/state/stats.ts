@@ -28,26 +28,44 @@ async function listAll<T>(path: string, query: Query, signal: AbortSignal): Prom
     token = answer.body.metadata?.continue;
     if (!token) break;
   }
-  if (token) warnings.add(`Only the first ${count(items.length)} objects are shown. Select a namespace to see the others.`);
+  if (token)
+    warnings.add(`Only the first ${count(items.length)} objects are shown. Select a namespace to see the others.`);
   return { items, warnings: [...warnings] };
 }
 
 /** All pages of a list. Polling stops while the tab is hidden. */
 export function usePolledList<T>(resource: Resource, namespace: string | undefined, query: Query = {}, enabled = true) {
   const path = collection(resource, namespace);
-  return useQuery({ queryKey: ["list", path, query], enabled, refetchInterval: POLL_MS, queryFn: ({ signal }) => listAll<T>(path, query, signal) });
+  return useQuery({
+    queryKey: ["list", path, query],
+    enabled,
+    refetchInterval: POLL_MS,
+    queryFn: ({ signal }) => listAll<T>(path, query, signal),
+  });
 }
 
-export const totalsSelector = (namespace: string | undefined): string => `spec.scope=${namespace ? "Namespace" : "Cluster"}`;
+export const totalsSelector = (namespace: string | undefined): string =>
+  `spec.scope=${namespace ? "Namespace" : "Cluster"}`;
 
 /** The totals of a namespace or of the cluster, optionally of one node: a list of at most one object. */
 export const useTotals = (namespace: string | undefined, history: string, node?: string, enabled = true) =>
-  usePolledList<TrafficStats>(resources.trafficStats, namespace, { fieldSelector: totalsSelector(namespace), history, node }, enabled);
+  usePolledList<TrafficStats>(
+    resources.trafficStats,
+    namespace,
+    { fieldSelector: totalsSelector(namespace), history, node },
+    enabled,
+  );
 
 /** Routes, with or without their endpoints, and five minutes of history. */
 export const useRouteStats = (namespace: string | undefined, withEndpoints: boolean) =>
-  usePolledList<TrafficStats>(resources.trafficStats, namespace, { fieldSelector: withEndpoints ? "spec.route!=" : "spec.scope=Route", history: "5m" });
+  usePolledList<TrafficStats>(resources.trafficStats, namespace, {
+    fieldSelector: withEndpoints ? "spec.route!=" : "spec.scope=Route",
+    history: "5m",
+  });
 
 /** Listeners, routes and endpoints. */
 export const useAllStats = (namespace: string | undefined, history?: string) =>
-  usePolledList<TrafficStats>(resources.trafficStats, namespace, { fieldSelector: "spec.scope!=Cluster,spec.scope!=Namespace", history });
+  usePolledList<TrafficStats>(resources.trafficStats, namespace, {
+    fieldSelector: "spec.scope!=Cluster,spec.scope!=Namespace",
+    history,
+  });

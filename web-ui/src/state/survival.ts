@@ -15,15 +15,23 @@ export interface RouteSurvival {
   isIntended: boolean;
 }
 
-const PROXIED = "The route is proxied. Set its forwarding mode to Auto, NAT or DirectReturn to keep sessions through the loss of a node.";
+const PROXIED =
+  "The route is proxied. Set its forwarding mode to Auto, NAT or DirectReturn to keep sessions through the loss of a node.";
 
 /** Undefined if the route has no endpoint, or is forwarded and has no condition yet. */
 export function routeSurvival(conditions: Condition[], pool: Pool | undefined): RouteSurvival | undefined {
   const condition = conditions.find((one) => one.type === SURVIVES_NODE_LOSS);
   if (condition) {
     const survives = condition.status === "Unknown" ? undefined : condition.status === "True";
-    const exception = condition.reason === "Partial" ? condition : conditions.find((one) => one.type === PROXIED_CONNECTIONS);
-    return { survives, reason: condition.reason ?? "", message: condition.message ?? "", exception: exception?.message, isIntended: false };
+    const exception =
+      condition.reason === "Partial" ? condition : conditions.find((one) => one.type === PROXIED_CONNECTIONS);
+    return {
+      survives,
+      reason: condition.reason ?? "",
+      message: condition.message ?? "",
+      exception: exception?.message,
+      isIntended: false,
+    };
   }
   if (!pool?.status?.endpoints?.length || pool.spec?.forwarding) return undefined;
   return { survives: false, reason: "Proxy", message: PROXIED, isIntended: true };
