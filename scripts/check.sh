@@ -30,7 +30,7 @@ fi
 if grep --quiet '^web-ui/' <<<"$changed"; then
   scripts/ui.sh --unit
 fi
-if grep --quiet --extended-regexp '\.(py|sh|go)$' <<<"$changed"; then
+if grep --quiet --extended-regexp '\.(py|sh|go|tsx?|m?js)$' <<<"$changed"; then
   scripts/lint.py
 fi
 echo "Checked the changes since ${BASE:-HEAD}${crates[*]:+, with the crates ${crates[*]}}."

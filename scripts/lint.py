@@ -4,6 +4,7 @@
 Exits with 1 if a linter finds something, and with 3 if all that ran passed but one is not installed.
 """
 
+import argparse
 import os
 import shutil
 import subprocess
@@ -13,6 +14,9 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
+NODE_TOOLS = ROOT / "web-ui/node_modules/.bin"
+PRETTIER = (NODE_TOOLS / "prettier", "--log-level=warn", "--config=web-ui/.prettierrc.json")
+TYPESCRIPT_SUFFIXES = {".ts", ".tsx", ".js", ".mjs"}
 
 
 class MissingLinter(Exception):
@@ -71,11 +75,22 @@ def lint_shell(files: list[Path]) -> bool:
 
 
 def lint_typescript(files: list[Path]) -> bool:
-    """ESLint, with the dashboard's configuration."""
-    eslint, config = ROOT / "web-ui/node_modules/.bin/eslint", ROOT / "web-ui/eslint.config.js"
-    return passes(ROOT / "scripts/ui.sh", "--install") and passes(
-        eslint, "--max-warnings=0", "--config", config, *files
-    )
+    """ESLint and Prettier, with the dashboard's configuration."""
+    if not passes(ROOT / "scripts/ui.sh", "--install"):
+        return False
+    results = [
+        passes(NODE_TOOLS / "eslint", "--max-warnings=0", "--config", ROOT / "web-ui/eslint.config.js", *files),
+        passes(*PRETTIER, "--check", *files),
+    ]
+    if not results[-1]:
+        print("To format these files, run: scripts/lint.py --format", flush=True)
+    return all(results)
+
+
+def format_typescript() -> bool:
+    """Rewrites the files that `lint_typescript` checks. Prettier alone does not know which files are exempt."""
+    files = [path for path in new_files() if path.suffix in TYPESCRIPT_SUFFIXES]
+    return passes(ROOT / "scripts/ui.sh", "--install") and passes(*PRETTIER, "--write", *files)
 
 
 def lint_go(files: list[Path]) -> bool:
@@ -98,13 +113,17 @@ def lint_go(files: list[Path]) -> bool:
 LINTERS: dict[str, tuple[set[str], Callable[[list[Path]], bool]]] = {
     "Python": ({".py"}, lint_python),
     "shell": ({".sh"}, lint_shell),
-    "TypeScript": ({".ts", ".tsx", ".js", ".mjs"}, lint_typescript),
+    "TypeScript": (TYPESCRIPT_SUFFIXES, lint_typescript),
     "Go": ({".go"}, lint_go),
 }
 
 
 def main() -> int:
     """Runs every linter that has files, and returns the exit code."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--format", action="store_true", help="only rewrite the TypeScript files with Prettier")
+    if parser.parse_args().format:
+        return 0 if format_typescript() else 1
     files = new_files()
     failed = missing = False
     for language, (suffixes, lint) in LINTERS.items():
