@@ -38,13 +38,12 @@ cp -a %{guideway_root}/. %{buildroot}
 %post
 [ -d /run/systemd/system ] || exit 0
 systemctl --system daemon-reload >/dev/null || true
-if [ "$1" = 1 ]; then
-  # Applies a setting only while it has the kernel's default, so that none is lowered. A container may refuse them.
-  for default in 'net/ipv4/ip_local_port_range:32768.60999' 'net/core/rmem_max:212992' \
-    'net/ipv4/neigh/default/gc_thresh3:1024' 'net/ipv6/neigh/default/gc_thresh3:1024'; do
-    if grep -qsx "${default#*:}" "/proc/sys/${default%%:*}"; then /lib/systemd/systemd-sysctl --prefix="${default%%:*}" || true; fi
-  done
-fi
+# Applies a setting only while it has the kernel's default, so that none is lowered. A container may refuse them.
+# An upgrade may bring new ones, and its new process should start with them.
+for default in 'net/ipv4/ip_local_port_range:32768.60999' 'net/core/rmem_max:212992' \
+  'net/ipv4/neigh/default/gc_thresh3:1024' 'net/ipv6/neigh/default/gc_thresh3:1024'; do
+  if grep -qsx "${default#*:}" "/proc/sys/${default%%:*}"; then /lib/systemd/systemd-sysctl --prefix="${default%%:*}" || true; fi
+done
 if [ -e /etc/systemd/system/guideway.service ] && [ ! -L /etc/systemd/system/guideway.service ]; then
   echo 'guideway: /etc/systemd/system/guideway.service overrides the unit of this package, so the service was left alone.' >&2
 elif [ "$1" != 1 ] && systemctl --system --quiet is-active guideway.service && ! systemctl --system reload guideway.service; then

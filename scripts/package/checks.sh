@@ -105,6 +105,30 @@ hands_over() {
   echo "ok: $* keeps a connection"
 }
 
+# The host is as an earlier version without these settings has left it.
+upgrade_applies_kernel_settings() {
+  local table tables=(/proc/sys/net/ipv{4,6}/neigh) range=/proc/sys/net/ipv4/ip_local_port_range
+  sed -i /ip_local_port_range/d /etc/sysctl.d/10-tuning.conf
+  echo '32768 60999' >"$range"
+  # Only the host's network namespace has the limits of the neighbour tables, so plain files take their place.
+  for table in "${tables[@]}"; do
+    mount -t tmpfs tmpfs "$table"
+    mkdir "$table/default"
+    echo 1024 >"$table/default/gc_thresh3"
+  done
+  hands_over install_package 2
+  [[ $(<"$range") == 10240$'\t'65535 ]]
+  for table in "${tables[@]}"; do
+    [[ $(<"$table/default/gc_thresh3") == 16384 ]]
+    umount "$table"
+  done
+  echo 'ok: an upgrade applies the kernel settings'
+  echo '2048 65535' >"$range"
+  hands_over install_package 2
+  [[ $(<"$range") == 2048$'\t'65535 && $(</proc/sys/net/core/somaxconn) == 65535 ]]
+  echo 'ok: an upgrade keeps a kernel setting that was changed by hand'
+}
+
 failed_upgrade() {
   local old
   old=$(property MainPID)
@@ -203,7 +227,7 @@ under_systemd() {
   exec 3<>/dev/tcp/127.0.0.1/7
   echoes
   hands_over systemctl reload guideway
-  hands_over install_package 2
+  upgrade_applies_kernel_settings
   failed_upgrade
   stop_after_a_reload
   audit_log
