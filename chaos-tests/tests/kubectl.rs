@@ -1,7 +1,7 @@
 //! Promise: plain `kubectl` works with manifests written for Kubernetes, including validation, and the standard
 //! conditions report invalid routes and listeners.
 //!
-//! Needs kubectl 1.29 or newer; `KUBECTL` names it. Needs Go, which downloads the Gateway API's examples.
+//! Needs the kubectl of `scripts/kubectl.sh`; `KUBECTL` names it. Needs Go, which downloads the Gateway API's examples.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
@@ -15,11 +15,23 @@ use serde_json::Value;
 
 pub(crate) fn kubectl_applies_changes_and_deletes(cluster: &Cluster) {
     let kubectl = Kubectl::new(cluster.kubeconfig());
+    version_warns_of_no_skew(&kubectl);
     manifests_written_for_kubernetes(cluster, &kubectl);
     invalid_routes_have_conditions(cluster, &kubectl);
     invalid_objects_are_refused_with_their_field(&kubectl);
     upstream_manifests(&kubectl);
     an_occupied_port_is_named(cluster, &kubectl);
+}
+
+/// The warning goes to standard error, and the exit code stays 0.
+fn version_warns_of_no_skew(kubectl: &Kubectl) {
+    let output = kubectl.shell("kubectl version", &[]).expect("prints the versions");
+    let labels = Vec::from_iter(output.lines().filter_map(|line| line.split(':').next()));
+    assert_eq!(
+        labels,
+        ["Client Version", "Kustomize Version", "Server Version"],
+        "{output}"
+    );
 }
 
 #[expect(clippy::too_many_lines, reason = "one test scenario")]

@@ -1,6 +1,6 @@
 //! Promise: the manual's demo works as described.
 //!
-//! Needs kubectl 1.29 or newer; `KUBECTL` names it.
+//! Needs the kubectl of `scripts/kubectl.sh`; `KUBECTL` names it.
 
 use std::path::Path;
 

@@ -9,8 +9,9 @@ use serde_json::{Value, json};
 
 use crate::ports::ReadinessCheck;
 
-/// Kubernetes minor version whose API this one follows; clients choose their behaviour by it.
-const MINOR: &str = "32";
+/// Kubernetes minor version whose API this one follows; clients choose their behaviour by it. `kubectl version` warns
+/// if its own differs by more than one, so this is the version of the tests' kubectl, in `scripts/kubectl/go.mod`.
+const MINOR: &str = "38";
 
 /// `GET /version`. Clients parse `gitVersion` as a semantic version.
 pub(crate) fn version(own: &str) -> Value {

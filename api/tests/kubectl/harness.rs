@@ -23,8 +23,8 @@ use tokio::time::timeout;
 
 use crate::cluster::{MemoryCluster, Server};
 
-/// The oldest supported kubectl minor version.
-const OLDEST_MINOR: u64 = 29;
+/// The minor version of the kubectl whose messages these tests expect.
+const OLDEST_MINOR: u64 = 38;
 /// Reached only if the test fails.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -115,8 +115,8 @@ impl Kubectl {
 
     async fn check_version(&self) {
         let wanted = format!(
-            "these tests need kubectl 1.{OLDEST_MINOR} or newer: install it (https://kubernetes.io/docs/tasks/tools/) so \
-             that it is in PATH, or name it in the environment variable KUBECTL"
+            "these tests need kubectl 1.{OLDEST_MINOR} or newer: run scripts/kubectl.sh, and set the environment \
+             variable KUBECTL to what it prints"
         );
         let output = self.command(&["version", "--client", "-o", "json"]).output().await;
         let output = output.unwrap_or_else(|error| panic!("{:?} does not run: {error}; {wanted}", self.program));

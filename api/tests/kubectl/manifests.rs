@@ -95,7 +95,7 @@ async fn a_list_is_applied_and_validated() {
         ))
     };
     let error = kubectl.fails(&["apply", "-f", path(&list("host"))]).await;
-    assert!(error.contains("unknown field \"host\""), "{error}");
+    assert!(error.contains("unknown field \"spec.endpoints[0].host\""), "{error}");
     kubectl.ok(&["apply", "-f", path(&list("hostname"))]).await;
     let endpoints = &kubectl.json(&["get", "backend/db"]).await["spec"]["endpoints"];
     assert_eq!(endpoints[0]["hostname"], "db_1.example.com");

@@ -55,7 +55,10 @@ async fn sessions_are_listed_shown_and_closed() {
     assert!(dry_run.contains("(server dry run)"), "{dry_run}");
     assert_eq!(live.names().len(), 2);
     let deleted = kubectl.ok(&["delete", "session", &first]).await;
-    assert_eq!(deleted.trim(), format!("session.guideway.dev \"{first}\" deleted"));
+    assert_eq!(
+        deleted.trim(),
+        format!("session.guideway.dev \"{first}\" deleted from default namespace")
+    );
     assert_eq!(live.names(), std::slice::from_ref(&second));
     kubectl
         .ok(&["delete", "sessions", "--field-selector", "spec.client=10.1.0.2"])

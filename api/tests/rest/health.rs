@@ -10,8 +10,8 @@ async fn version_has_kubernetes_format() {
     let server = Server::start().await;
     let client = Client::new(server.address);
     let version = client.get("/version").await.expect(200);
-    assert_eq!(version["gitVersion"], "v1.32.0+guideway-0.1.0");
-    assert_eq!((&version["major"], &version["minor"]), (&"1".into(), &"32".into()));
+    assert_eq!(version["gitVersion"], "v1.38.0+guideway-0.1.0");
+    assert_eq!((&version["major"], &version["minor"]), (&"1".into(), &"38".into()));
 }
 
 #[tokio::test]
