@@ -1,6 +1,6 @@
-# Start with `make demo` or `make test`. The targets are implemented in scripts/.
+# Start with `make demo` or `make test`. The targets are implemented in scripts/ and bench/.
 
-.PHONY: demo demo-lab ui docs package image check test lint test-lab test-all test-long test-kernels test-arm64 test-kubernetes bench-kubernetes test-upgrade test-ansible test-keycloak soak chaos simulate bench bench-micro bench-auto bench-bans bench-failover bench-upgrade conformance generate deny
+.PHONY: demo demo-lab ui docs package image check test lint test-lab test-all test-long test-kernels test-arm64 test-kubernetes test-upgrade test-ansible test-keycloak soak chaos simulate bench conformance generate deny
 
 demo: ## Build, then start three nodes on 127.0.0.1-3 with demo endpoints, traffic and the dashboard
 	@scripts/demo.sh
@@ -66,26 +66,8 @@ chaos: ## As root: inject faults into a real cluster; takes SEED, MINUTES, SCENA
 simulate: ## Run the deterministic simulation; takes SEEDS, FIRST and CONTROL (docs/development/correctness.md)
 	@scripts/simulate.sh
 
-bench: ## As root: benchmark beside HAProxy and nginx; takes FIGURES, PEERS, RUNS, SECS, GUIDEWAY_BIN and BASELINE (bench/README.md)
-	@scripts/bench.sh
-
-bench-micro: ## Microbenchmarks of the pure cores
-	@cargo bench --package guideway-bench -- --warm-up-time 0.3 --measurement-time 1 --sample-size 10
-
-bench-auto: ## As root: compare mode Auto with the proxy, for distant clients and short sessions
-	@scripts/bench-auto.sh
-
-bench-bans: ## As root: measure the cost of 100 000 ban entries
-	@scripts/bench-bans.sh
-
-bench-failover: ## As root: measure floating address failover, beside keepalived
-	@scripts/bench-failover.sh
-
-bench-upgrade: ## Measure how long an in-place upgrade pauses 5 000 connections and 5 000 flows
-	@scripts/bench-upgrade.sh
-
-bench-kubernetes: ## As root: time an endpoint change from Kubernetes to all nodes; takes SERVICES, RUNS and GUIDEWAY_BINARY
-	@scripts/bench-kubernetes.sh
+bench: ## List the benchmarks, or run one with ARGS='NAME [ARGUMENT...]'; takes GUIDEWAY_BIN (bench/README.md)
+	@bench/run.sh $(ARGS)
 
 conformance: ## Run the Gateway API's conformance suite and write its report to docs/conformance
 	@scripts/conformance.sh --report

@@ -1,15 +1,14 @@
 #!/usr/bin/env python3
-"""The Raft log and the memory that clients with ClientIP affinity cost, for each binary and replication mode.
+"""The Raft log and the memory that clients with ClientIP affinity cost, for each replication mode.
 
 Each run starts three nodes with `guideway demo` on loopback. Every client connects once, from an address of its own,
-through one of the nodes. Prints one JSON object for each run, with the growth on the first node. Example:
-
-  bench/affinity_cost.py target/release/guideway OTHER/guideway
+through one of the nodes. Prints one JSON object for each run, with the growth on the first node.
 """
 
 import argparse
 import ipaddress
 import json
+import os
 import socket
 import struct
 import threading
@@ -72,17 +71,16 @@ def measure(binary: str, replication: str, clients: int, endpoints: list[tuple[s
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("binaries", nargs="+")
     parser.add_argument("--clients", type=int, default=100_000)
     arguments = parser.parse_args()
+    binary = os.environ.get("GUIDEWAY_BIN", "target/release/guideway")
     listeners = [socket.create_server((f"127.31.1.{last}", 0)) for last in (1, 2, 3)]
     for listener in listeners:
         threading.Thread(target=serve, args=(listener,), daemon=True).start()
     endpoints = [listener.getsockname() for listener in listeners]
     for replication in ("OnChange", "Always"):
-        for binary in arguments.binaries:
-            growth = measure(binary, replication, arguments.clients, endpoints)
-            print(json.dumps({"binary": binary, "replication": replication, **growth}), flush=True)
+        growth = measure(binary, replication, arguments.clients, endpoints)
+        print(json.dumps({"replication": replication, **growth}), flush=True)
 
 
 if __name__ == "__main__":

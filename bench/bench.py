@@ -15,6 +15,8 @@ from harness.processes import BUILD, Json
 from harness.proxy import find_peers
 from harness.testbed import Trial
 
+PEERS = "direct,haproxy,haproxy-splice,nginx,guideway,guideway-epoll"
+
 
 def check(trial: Trial, mode: str) -> Json:
     """Runs one correctness check. A proxy that does not start fails it."""
@@ -50,7 +52,7 @@ def parse_arguments() -> argparse.Namespace:
     """The command line, with `names` set to the figures to measure."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("figures", help=f"all, check, table, or a comma-separated list of: {' '.join(FIGURES)}")
-    parser.add_argument("--peers", default="", help="comma-separated NAME or NAME=BINARY (default: all available)")
+    parser.add_argument("--peers", default=PEERS, help="comma-separated NAME or NAME=BINARY (default: %(default)s)")
     parser.add_argument("--runs", type=int, default=3, help="rounds (default: 3)")
     parser.add_argument("--secs", type=float, default=0, help="measured window (default: 2 to 5, by figure)")
     parser.add_argument("--cc", default="reno", help="TCP congestion control in the namespace (default: reno)")
@@ -73,7 +75,7 @@ def main() -> int:
     if options.figures == "table":
         print(*report.markdown(saved), sep="\n")
         return 0
-    peers = find_peers(options.peers.split(",") if options.peers else [])
+    peers = find_peers(options.peers.split(","))
     checks: Json = {}
     measured: Json = {}
     with testbed.isolated(options.cc) as directory:

@@ -260,7 +260,7 @@ def parse_arguments() -> argparse.Namespace:
     programs = {"direct": str(LOAD), "haproxy": "haproxy", "haproxy-sni": "haproxy", "nftables": "nft"}
     programs |= dict.fromkeys(GUIDEWAY_PATHS, options.binary)
     if missing := [programs[path] for path in options.paths if not shutil.which(programs[path])]:
-        parser.error(f"{missing[0]} not found; run: {ROOT}/scripts/bench.sh --prepare")
+        parser.error(f"{missing[0]} not found; run: {ROOT}/bench/run.sh forwarding")
     if os.geteuid() != 0:
         parser.error("the benchmark needs root, for its network namespaces")
     return options

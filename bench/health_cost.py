@@ -4,7 +4,7 @@
 The peers take turns, each freshly started. On loopback the kernel charges most of the server's packets to the prober.
 Needs root, for a network namespace. Example:
 
-  bench/health_cost.py haproxy guideway
+  bench/run.sh health_cost haproxy guideway
 """
 
 # cluster.py has no annotations.

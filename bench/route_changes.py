@@ -11,6 +11,7 @@ less what they use at rest.
 
 import argparse
 import json
+import os
 import statistics
 import subprocess
 import time
@@ -97,12 +98,12 @@ def measure(binary: str, count: int, changes: int) -> dict[str, Any]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--binary", default="target/release/guideway")
     parser.add_argument("--routes", type=int, nargs="+", default=[200, 2000, 10_000])
     parser.add_argument("--changes", type=int, default=7)
     arguments = parser.parse_args()
+    binary = os.environ.get("GUIDEWAY_BIN", "target/release/guideway")
     for count in arguments.routes:
-        print(json.dumps(measure(arguments.binary, count, arguments.changes)), flush=True)
+        print(json.dumps(measure(binary, count, arguments.changes)), flush=True)
 
 
 if __name__ == "__main__":

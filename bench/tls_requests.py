@@ -4,7 +4,7 @@
 The peers take turns. The latency is measured while routes are added, at half the median rate of the first peer, so that
 all carry the same load. Needs root, for a network namespace. Example:
 
-  bench/tls_requests.py haproxy guideway
+  bench/run.sh tls_requests haproxy guideway
 """
 
 import argparse

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, Self
 
 ROOT = Path(__file__).resolve().parents[2]
-# Where scripts/bench.sh builds the load generator and sozu.
+# Where bench/run.sh builds the load generator and sozu.
 BUILD = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "bench"
 LOAD = BUILD / "release/gwb-load"
 NOFILE = resource.getrlimit(resource.RLIMIT_NOFILE)[1]

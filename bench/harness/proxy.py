@@ -97,10 +97,8 @@ def load_plugins() -> dict[str, Proxy]:
 
 
 def find_peers(names: list[str]) -> list[Proxy]:
-    """The peers given as NAME or NAME=BINARY, or all available ones if there are no names. Exits if one cannot run."""
+    """The peers given as NAME or NAME=BINARY. Exits if one cannot run."""
     known = load_plugins()
-    if not names:
-        return [peer for peer in known.values() if not peer.unavailable()]
     peers = []
     for label in dict.fromkeys(names):
         name, _, binary = label.partition("=")

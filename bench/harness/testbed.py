@@ -34,7 +34,7 @@ CLONE_NEWNET = 0x40000000
 def isolated(congestion_control: str = "reno") -> Iterator[Path]:
     """Moves this process into a new network namespace, and yields a temporary directory with a TLS certificate."""
     if not LOAD.exists():
-        sys.exit(f"{LOAD} is missing; build it with: scripts/bench.sh --prepare")
+        sys.exit(f"{LOAD} is missing; start the benchmark with bench/run.sh, which builds it")
     if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNET) != 0:
         sys.exit(f"cannot create a network namespace: {os.strerror(ctypes.get_errno())}; run as root")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))

@@ -1,4 +1,4 @@
-"""sozu. SOZU names the binary; by default it is the one that scripts/bench.sh builds."""
+"""sozu. SOZU names the binary; by default it is the one that bench/run.sh builds."""
 
 import os
 import subprocess

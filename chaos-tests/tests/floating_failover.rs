@@ -1,5 +1,5 @@
 //! Promise: a Layer 2 address has exactly one owner whatever happens to a node or a link, and UDP flows keep their endpoints.
-//! `make bench-failover` measures how long each takes.
+//! `bench/run.sh failover` measures how long each takes.
 //!
 //! Needs root, which makes network namespaces, and systemd, and the tools: ip, nft.
 

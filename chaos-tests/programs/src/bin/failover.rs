@@ -1,4 +1,4 @@
-//! Measures floating addresses in network namespaces; `make bench-failover` runs it. Needs root.
+//! Measures floating addresses in network namespaces; `bench/run.sh failover` runs it. Needs root.
 //!
 //! `failover [GROUP...]` prints Markdown rows. `RUNS` (20) is the number of events per row, `MINUTES` (10) the length
 //! of `saturated`.

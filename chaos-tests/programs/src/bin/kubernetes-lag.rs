@@ -1,4 +1,4 @@
-//! Measures how long an endpoint change in Kubernetes takes to reach all three nodes; `make bench-kubernetes` runs it.
+//! Measures how long an endpoint change in Kubernetes takes to reach all three nodes; `bench/run.sh kubernetes` runs it.
 //! Needs root.
 //!
 //! `SERVICES` (1000) Services with ten endpoints each are mirrored, and `RUNS` (50) changes are timed: from just before

@@ -1,4 +1,4 @@
-//! Compares mode Auto with the proxy and with NAT in network namespaces; `make bench-auto` runs it. Needs root.
+//! Compares mode Auto with the proxy and with NAT in network namespaces; `bench/run.sh auto` runs it. Needs root.
 #![forbid(unsafe_code)]
 
 fn main() {

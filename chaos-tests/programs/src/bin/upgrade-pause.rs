@@ -1,4 +1,4 @@
-//! Measures how long an in-place upgrade pauses traffic; `make bench-upgrade` runs it. Prints Markdown rows.
+//! Measures how long an in-place upgrade pauses traffic; `bench/run.sh upgrade` runs it. Prints Markdown rows.
 #![forbid(unsafe_code)]
 
 use std::io::Write;
