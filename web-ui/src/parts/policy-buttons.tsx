@@ -84,8 +84,7 @@ function PolicyDialog({
   const target = targets.find((one) => describe(one) === chosen);
   const isBackend = target?.kind === "Backend";
   const effective = useEffectivePolicy(isBackend ? undefined : target);
-  const edit =
-    target && (isBackend || effective.data) && editOf(form, target, all, effective.data?.policiesAddUp ?? true);
+  const edit = target && (isBackend || effective.data) && editOf(form, target, all);
   if (!edit) {
     const error = lists.find((list) => list.error)?.error ?? effective.error ?? undefined;
     const close = (

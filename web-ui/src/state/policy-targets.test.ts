@@ -20,25 +20,14 @@ const acl = object(
 it("edits the policy that has the form's settings, and otherwise the oldest", () => {
   const limit = object("ClientTrafficPolicy", "limit", { targetRefs: [ref("Gateway", "edge")], connection: {} });
   const plain = object("ClientTrafficPolicy", "plain", { targetRefs: [ref("Gateway", "edge")] });
-  const edited = (all: Configured[], addUp: boolean) =>
-    editOf("limits", ref("Gateway", "edge"), [gateway, ...all], addUp)?.object;
-  expect([edited([limit, acl], true), edited([plain, acl], true), edited([limit, acl], false)]).toEqual([
-    limit,
-    acl,
-    acl,
-  ]);
+  const edited = (all: Configured[]) => editOf("limits", ref("Gateway", "edge"), [gateway, ...all])?.object;
+  expect([edited([limit, acl]), edited([plain, acl])]).toEqual([limit, acl]);
 });
 
 it("leaves a Gateway's ACL out of a listener's new policy, which gets an unused name", () => {
-  const created = editOf("limits", ref("Gateway", "edge", "sql"), [gateway, acl], true)?.object;
+  const created = editOf("limits", ref("Gateway", "edge", "sql"), [gateway, acl])?.object;
   expect(created).toMatchObject({ metadata: { name: "edge-sql-2" }, spec: { targetRefs: [{ sectionName: "sql" }] } });
   expect(created?.spec.authorization).toBeUndefined();
-});
-
-it("copies that ACL until policies add up", () => {
-  expect(editOf("limits", ref("Gateway", "edge", "sql"), [gateway, acl], false)?.object.spec.authorization).toEqual({
-    defaultAction: "Deny",
-  });
 });
 
 it("edits the health check that is in force", () => {
@@ -49,8 +38,8 @@ it("edits the health check that is in force", () => {
     "TCPRoute shop/db",
   ]);
   expect(targetsOf("health", [route, backend, policy("TCPRoute")], route).map(describe)).toEqual(["TCPRoute shop/db"]);
-  expect(editOf("health", ref("Backend", "db"), [route, backend], true)?.object).toBe(backend);
-  expect(editOf("health", ref("Backend", "db"), [route, backend, policy("Backend")], true)?.object).toEqual(
+  expect(editOf("health", ref("Backend", "db"), [route, backend])?.object).toBe(backend);
+  expect(editOf("health", ref("Backend", "db"), [route, backend, policy("Backend")])?.object).toEqual(
     policy("Backend"),
   );
 });

@@ -78,7 +78,7 @@ function fallbacks(target: Target, all: Configured[]): Target[] {
 }
 
 /** Prefers a policy that has one of `fields`. */
-function policyOf(target: Target, all: Configured[], fields: string[] = []): Configured | undefined {
+function policyOf(target: Target, all: Configured[], fields: string[]): Configured | undefined {
   const rule = find(target, all)?.spec.rules?.[0]?.name;
   // Timestamps have whole seconds, so the status breaks a tie.
   const age = ({ metadata, status }: Configured) =>
@@ -107,11 +107,11 @@ export function targetsOf(form: FormName, all: Configured[], within?: Thing): Ta
   return targets.filter((target) => related.has(describe(target)) || isBelow(target));
 }
 
-/** Undefined if the target does not exist. Until policies add up, only the oldest of the most specific target applies. */
-export function editOf(form: FormName, target: Target, all: Configured[], policiesAddUp: boolean): Edit | undefined {
+/** Undefined if the target does not exist. */
+export function editOf(form: FormName, target: Target, all: Configured[]): Edit | undefined {
   const object = find(target, all);
   if (!object) return undefined;
-  const policy = policyOf(target, all, policiesAddUp ? FIELDS[form] : []);
+  const policy = policyOf(target, all, FIELDS[form]);
   if (form === "standby" || (target.kind === "Backend" && !policy?.spec.healthCheck))
     return { resource: resources.backend, object, notes: [] };
   const notes =
@@ -124,23 +124,13 @@ export function editOf(form: FormName, target: Target, all: Configured[], polici
       notes.push(`This changes all targets of the policy: ${targetRefs(policy).map(describe).join(", ")}.`);
     return { resource, object: policy, notes };
   }
-  const hidden = policiesAddUp
-    ? undefined
-    : fallbacks(target, all)
-        .map((parent) => policyOf(parent, all))
-        .find(Boolean);
-  if (hidden)
-    notes.push(
-      `Policies add up only after \`guideway cluster finalize\`, so the new one starts as a copy of ${nameOf(hidden)}, which it replaces here.`,
-    );
-  return { resource, object: newPolicy(resource, object, target, hidden?.spec, all), notes };
+  return { resource, object: newPolicy(resource, object, target, all), notes };
 }
 
 function newPolicy(
   resource: Resource,
   object: Configured,
   { kind, namespace = "", name, sectionName }: Target,
-  inherited: Spec | undefined,
   all: Configured[],
 ): Configured {
   const base = sectionName ? `${name}-${sectionName}` : `${name}`;
@@ -151,5 +141,5 @@ function newPolicy(
   const service = object.metadata?.labels?.[EXPOSE_LABEL];
   const metadata = { name: unused, namespace, ...(service && { labels: { [EXPOSE_LABEL]: service } }) };
   const ref = { group: resourceOf(object)?.group, kind, name, sectionName };
-  return { apiVersion: apiVersion(resource), kind: resource.kind, metadata, spec: { ...inherited, targetRefs: [ref] } };
+  return { apiVersion: apiVersion(resource), kind: resource.kind, metadata, spec: { targetRefs: [ref] } };
 }
