@@ -46,13 +46,13 @@ soak_turmoil() {
 # Seventeen thousand sessions through changes and losses, ten renewals of certificates, a thousand endpoints that restart, ten in-place
 # upgrades, and the negative controls against real clusters.
 soak_clusters() {
-  long_form 'binary(=promises) & test(/bad_input::|flood::|sessions_stay::|node_loss::|renewals::|drains_and_health|in_place_upgrade::ten_upgrades|chaos::/)' \
+  long_form 'binary(=promises) & test(/bad_input::|flood::|sessions_stay::|node_loss::|renewals::|drains_and_health|in_place::ten_upgrades|chaos::nodes::/)' \
     --test-threads 1
 }
 
 # A year of changes, after which a node is as small as a new one, and large requests beside Raft. The figures are printed.
 soak_year() {
-  long_form 'binary(=promises) & test(/^year::/)' --no-capture
+  long_form 'binary(=promises) & test(/^cluster::year::/)' --no-capture
 }
 
 # long_scenarios REGEX

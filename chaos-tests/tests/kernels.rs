@@ -8,7 +8,7 @@ mod matrix;
 
 use std::time::Duration;
 
-use crate::forwarding_survival::database::Database;
+use crate::forwarding::survival::database::Database;
 use guideway_chaos_tests::binary;
 use guideway_chaos_tests::boxes::Boxes;
 use guideway_chaos_tests::guest::{Guest, Machine};

@@ -1,4 +1,4 @@
-// The front page of a cluster in which one node cannot load the BPF program. chaos-tests/tests/host_problems.rs starts it.
+// The front page of a cluster in which one node cannot load the BPF program. chaos-tests/tests/install/host_problems.rs starts it.
 import { expect, test } from "@playwright/test";
 import { signIn } from "./demo";
 import { faint } from "./readable";

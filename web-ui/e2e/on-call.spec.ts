@@ -1,4 +1,4 @@
-// From a line in a database's log to its client, through a power cut. chaos-tests/tests/three_boxes/on_call.rs builds the cluster.
+// From a line in a database's log to its client, through a power cut. chaos-tests/tests/install/three_boxes/on_call.rs builds the cluster.
 import { type Page, expect, test } from "@playwright/test";
 import { fromDist, signIn } from "./demo";
 

@@ -6,9 +6,9 @@ mod ipvs;
 
 use std::cell::RefCell;
 
-use crate::forwarding_bans::wait_for_refusal;
-use crate::forwarding_diagnosis::assert_diagnosed;
-use crate::forwarding_floods::{COOKIES, STATELESS, assert_has_options, paced_flood};
+use crate::forwarding::bans::wait_for_refusal;
+use crate::forwarding::diagnosis::assert_diagnosed;
+use crate::forwarding::floods::{COOKIES, STATELESS, assert_has_options, paced_flood};
 use guideway_chaos_tests::boxes::Boxes;
 use guideway_chaos_tests::guest::{Guest, Machine};
 use guideway_chaos_tests::lab::guest_node::{GUEST, Wiring};

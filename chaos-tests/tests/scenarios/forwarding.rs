@@ -9,15 +9,7 @@ use guideway_chaos_tests::lab::site::{Site, Topology};
 use guideway_chaos_tests::lab::{Layout, Setup};
 use guideway_chaos_tests::scenario::{Case, Scenario};
 
-use crate::{
-    agreement, busy_udp, cables, client_address, firewalls, floating_failover, floating_placement, forwarding_affinity,
-    forwarding_auto, forwarding_bans, forwarding_cluster_limits, forwarding_combined, forwarding_diagnosis,
-    forwarding_floods, forwarding_handover, forwarding_local_endpoints, forwarding_packets, forwarding_parity,
-    forwarding_policies, forwarding_quic, forwarding_rebalance, forwarding_second_chance, forwarding_sessions,
-    forwarding_survival, gentle_drains, host_problems, in_place_upgrade_floating, lost_connections, lost_udp_servers,
-    network_filters, packet_trace, planned_work, real_networks, shared_host, transparency, truth, udp_guides,
-    wrong_edits,
-};
+use crate::{configuration, draining, floating, forwarding, health, install, observability, protocols, upgrades};
 
 #[test]
 fn features() {
@@ -26,17 +18,17 @@ fn features() {
         &Setup::Plain,
         &Site::layout().patient(),
     ))
-    .together(18, forwarding_policies::cases())
+    .together(18, forwarding::policies::cases())
     .together(
         17,
-        (forwarding_sessions::cases().chain(forwarding_bans::cases()))
-            .chain([Case::new(forwarding_parity::all_modes_select_and_admit_alike)]),
+        (forwarding::sessions::cases().chain(forwarding::bans::cases()))
+            .chain([Case::new(forwarding::parity::all_modes_select_and_admit_alike)]),
     )
-    .run(forwarding_bans::a_ban_of_everyone_locks_out_no_node)
-    .run(packet_trace::a_trace_follows_sessions_in_every_mode)
-    .run(packet_trace::a_trace_explains_refusals_and_handovers)
-    .run(floating_placement::failback_keeps_connections_and_waits_for_a_flapping_node)
-    .run(forwarding_packets::checksums_fragments_and_path_mtu_discovery_work)
+    .run(forwarding::bans::a_ban_of_everyone_locks_out_no_node)
+    .run(observability::packet_trace::a_trace_follows_sessions_in_every_mode)
+    .run(observability::packet_trace::a_trace_explains_refusals_and_handovers)
+    .run(floating::placement::failback_keeps_connections_and_waits_for_a_flapping_node)
+    .run(forwarding::packets::checksums_fragments_and_path_mtu_discovery_work)
     .finish();
 }
 
@@ -47,24 +39,24 @@ fn mode_auto() {
         &Setup::Plain,
         &Site::layout().keeping_flows(),
     ))
-    .run(forwarding_quic::handover::preserved_client_address_is_handed_over)
-    .run(forwarding_auto::auto_falls_back_to_the_proxy_and_says_why)
-    .run(forwarding_auto::expose_prints_the_mode_in_force)
-    .run(forwarding_auto::switched_off_endpoints_keep_no_other_route_proxied)
-    .run(forwarding_auto::survival_condition_does_not_flap)
+    .run(forwarding::quic::handover::preserved_client_address_is_handed_over)
+    .run(forwarding::auto::auto_falls_back_to_the_proxy_and_says_why)
+    .run(forwarding::auto::expose_prints_the_mode_in_force)
+    .run(forwarding::auto::switched_off_endpoints_keep_no_other_route_proxied)
+    .run(forwarding::auto::survival_condition_does_not_flap)
     .together(
         3,
         [
-            Case::new(udp_guides::radius),
-            Case::new(udp_guides::ipsec),
-            Case::new(udp_guides::sip_and_rtp),
+            Case::new(protocols::udp_guides::radius),
+            Case::new(protocols::udp_guides::ipsec),
+            Case::new(protocols::udp_guides::sip_and_rtp),
         ],
     )
-    .run(forwarding_affinity::auto_keeps_affinity_through_changes_of_mode)
-    .run(forwarding_handover::conditions::peers_may_differ_in_their_options)
-    .run(forwarding_handover::conditions::streams_meet_loss_a_zero_window_a_half_close_a_reset_and_an_upgrade)
-    .run(client_address::bad_combinations_are_named)
-    .run(forwarding_local_endpoints::replies_fit_the_path_mtu)
+    .run(forwarding::affinity::auto_keeps_affinity_through_changes_of_mode)
+    .run(forwarding::handover::conditions::peers_may_differ_in_their_options)
+    .run(forwarding::handover::conditions::streams_meet_loss_a_zero_window_a_half_close_a_reset_and_an_upgrade)
+    .run(forwarding::client_address::bad_combinations_are_named)
+    .run(forwarding::local_endpoints::replies_fit_the_path_mtu)
     .finish();
 }
 
@@ -72,27 +64,27 @@ fn mode_auto() {
 fn transparency() {
     let layout = Site::layout().patient();
     Scenario::on(Site::start_auto(Topology::Layer2, &Setup::unit(), &layout))
-        .run(transparency::ports::short_sessions_outlast_the_nat_ports)
-        .run(transparency::ports::rtp_range_is_forwarded)
+        .run(forwarding::transparency::ports::short_sessions_outlast_the_nat_ports)
+        .run(forwarding::transparency::ports::rtp_range_is_forwarded)
         .together(
             6,
             [
-                Case::new(transparency::outages_of_ten_seconds_end_no_connection),
-                Case::new(transparency::a_failure_that_the_proxy_lacks_is_caught),
-                Case::new(transparency::paths::far_connection_is_handed_over_once_it_is_old_and_quiet),
-                Case::new(transparency::paths::handshake_of_the_proxy_outlasts_a_change_of_mode),
-                Case::new(transparency::endpoints::udp_flows_leave_a_server_without_power),
-                Case::new(transparency::endpoints::blocked_source_address_makes_auto_proxy),
+                Case::new(forwarding::transparency::outages_of_ten_seconds_end_no_connection),
+                Case::new(forwarding::transparency::a_failure_that_the_proxy_lacks_is_caught),
+                Case::new(forwarding::transparency::paths::far_connection_is_handed_over_once_it_is_old_and_quiet),
+                Case::new(forwarding::transparency::paths::handshake_of_the_proxy_outlasts_a_change_of_mode),
+                Case::new(forwarding::transparency::endpoints::udp_flows_leave_a_server_without_power),
+                Case::new(forwarding::transparency::endpoints::blocked_source_address_makes_auto_proxy),
             ],
         )
-        .run(transparency::paths::proxy_paces_only_a_far_client)
-        .run(transparency::paths::narrow_client_affects_no_other)
-        .run(transparency::paths::fragments_may_arrive_in_any_order)
-        .run(transparency::on_nodes::clients_on_the_nodes_survive_a_move_or_are_reset)
-        .run(transparency::on_nodes::wildcard_server_shares_its_port_with_the_floating_address)
-        .run(transparency::what_succeeds_in_the_proxy_succeeds_in_auto)
-        .run(transparency::endpoints::udp_flows_with_the_client_address_leave_a_stopped_server)
-        .run(transparency::on_nodes::pool_interface_needs_no_address)
+        .run(forwarding::transparency::paths::proxy_paces_only_a_far_client)
+        .run(forwarding::transparency::paths::narrow_client_affects_no_other)
+        .run(forwarding::transparency::paths::fragments_may_arrive_in_any_order)
+        .run(forwarding::transparency::on_nodes::clients_on_the_nodes_survive_a_move_or_are_reset)
+        .run(forwarding::transparency::on_nodes::wildcard_server_shares_its_port_with_the_floating_address)
+        .run(forwarding::transparency::what_succeeds_in_the_proxy_succeeds_in_auto)
+        .run(forwarding::transparency::endpoints::udp_flows_with_the_client_address_leave_a_stopped_server)
+        .run(forwarding::transparency::on_nodes::pool_interface_needs_no_address)
         .finish();
 }
 
@@ -103,22 +95,23 @@ fn real_networks() {
         &Setup::unit(),
         &Site::layout().patient(),
     ))
-    .run(real_networks::neighboring_addresses_stay_on_one_node)
-    .run(real_networks::jumbo_frames_pass_nodes_with_a_smaller_mtu)
-    .alone(real_networks::late_request_reaches_a_server_that_defers_accept)
-    .run(real_networks::bind_on_the_nodes_is_balanced_by_udp_and_tcp)
-    .run(real_networks::firewall_that_admits_only_the_nodes_is_named)
-    .run(real_networks::host_that_takes_the_address_later_is_named)
-    .run(lost_connections::first_connections_after_a_restart_of_all_nodes_survive)
-    .run(lost_connections::clients_of_a_frozen_node_are_not_reset_before_it_dies)
-    .run(real_networks::each_back_end_network_gets_its_own_sources)
+    .run(forwarding::real_networks::neighboring_addresses_stay_on_one_node)
+    .run(forwarding::real_networks::jumbo_frames_pass_nodes_with_a_smaller_mtu)
+    .alone(forwarding::real_networks::late_request_reaches_a_server_that_defers_accept)
+    .run(forwarding::real_networks::bind_on_the_nodes_is_balanced_by_udp_and_tcp)
+    .run(forwarding::real_networks::firewall_that_admits_only_the_nodes_is_named)
+    .run(forwarding::real_networks::host_that_takes_the_address_later_is_named)
+    .run(forwarding::lost_connections::first_connections_after_a_restart_of_all_nodes_survive)
+    .run(forwarding::lost_connections::clients_of_a_frozen_node_are_not_reset_before_it_dies)
+    .run(forwarding::real_networks::each_back_end_network_gets_its_own_sources)
     .finish();
 }
 
 #[test]
 fn reports() {
-    let https = [Mode::Proxy, Mode::Nat]
-        .map(|mode| Case::new(move |site: &Site| truth::https_requests_that_close_are_no_errors(site, mode)));
+    let https = [Mode::Proxy, Mode::Nat].map(|mode| {
+        Case::new(move |site: &Site| observability::truth::https_requests_that_close_are_no_errors(site, mode))
+    });
     Scenario::on(Site::start_auto(
         Topology::Layer2,
         &Setup::unit(),
@@ -127,20 +120,20 @@ fn reports() {
     .together(
         6,
         https.into_iter().chain([
-            Case::new(truth::firewall_that_blocks_a_listener_is_named),
-            Case::new(truth::route_is_not_healthy_while_every_endpoint_is_down),
-            Case::new(truth::survival_waits_for_the_nodes_and_names_a_proxied_family),
-            Case::new(truth::wrong_reports_are_caught),
+            Case::new(observability::truth::firewall_that_blocks_a_listener_is_named),
+            Case::new(observability::truth::route_is_not_healthy_while_every_endpoint_is_down),
+            Case::new(observability::truth::survival_waits_for_the_nodes_and_names_a_proxied_family),
+            Case::new(observability::truth::wrong_reports_are_caught),
         ]),
     )
-    .run(truth::forwarded_route_without_an_acl_is_named)
-    .alone(|site: &Site| truth::firewall_of_one_node_is_named(site, "UDP"))
-    .run(truth::failing_handovers_end_survival)
-    .run(truth::node_drain_warns_only_of_proxied_connections)
-    .run(truth::moves::planned_move_names_a_stale_neighbor)
-    .run(truth::moves::power_cut_is_reported_and_leaves_no_session_behind)
-    .run(truth::slowness::with_postgresql)
-    .run(truth::slowness::with_https)
+    .run(observability::truth::forwarded_route_without_an_acl_is_named)
+    .alone(|site: &Site| observability::truth::firewall_of_one_node_is_named(site, "UDP"))
+    .run(observability::truth::failing_handovers_end_survival)
+    .run(observability::truth::node_drain_warns_only_of_proxied_connections)
+    .run(observability::truth::moves::planned_move_names_a_stale_neighbor)
+    .run(observability::truth::moves::power_cut_is_reported_and_leaves_no_session_behind)
+    .run(observability::truth::slowness::with_postgresql)
+    .run(observability::truth::slowness::with_https)
     .finish();
 }
 
@@ -148,34 +141,34 @@ fn reports() {
 fn drains_upgrades_and_faults_combined() {
     let layout = Site::layout().with("shutdown.deadline", "\"2m\"");
     Scenario::on(Site::start_with(Topology::Layer2, &Setup::Plain, &layout))
-        .run(forwarding_second_chance::a_move_a_drain_and_a_stop_reset_no_proxied_connection)
-        .run(forwarding_combined::upgrade_of_a_drained_node_keeps_second_chances)
-        .run(forwarding_combined::node_that_stalls_after_an_upgrade_resets_no_second_chance)
-        .run(forwarding_combined::owner_that_misses_heartbeats_keeps_the_connections_whose_clients_are_alive)
-        .run(forwarding_combined::records_are_sent_while_the_peer_port_is_blocked)
-        .run(forwarding_combined::drain_waits_for_the_connections_of_a_lost_node)
-        .run(packet_trace::a_trace_is_bounded_and_outlasts_changes_of_the_nodes)
-        .run(forwarding_affinity::affinity_outlasts_a_stop_of_all_nodes)
+        .run(forwarding::second_chance::a_move_a_drain_and_a_stop_reset_no_proxied_connection)
+        .run(forwarding::combined::upgrade_of_a_drained_node_keeps_second_chances)
+        .run(forwarding::combined::node_that_stalls_after_an_upgrade_resets_no_second_chance)
+        .run(forwarding::combined::owner_that_misses_heartbeats_keeps_the_connections_whose_clients_are_alive)
+        .run(forwarding::combined::records_are_sent_while_the_peer_port_is_blocked)
+        .run(forwarding::combined::drain_waits_for_the_connections_of_a_lost_node)
+        .run(observability::packet_trace::a_trace_is_bounded_and_outlasts_changes_of_the_nodes)
+        .run(forwarding::affinity::affinity_outlasts_a_stop_of_all_nodes)
         .finish();
 }
 
 #[test]
 fn planned_work() {
     Scenario::on(Site::start_auto(Topology::Layer2, &Setup::unit(), &Site::layout()))
-        .run(planned_work::rolling_restart_that_follows_readiness_keeps_connections)
-        .run(planned_work::paused_owner_keeps_its_proxied_connections)
-        .run(planned_work::node_without_the_flows_of_a_peer_is_no_successor)
+        .run(upgrades::planned_work::rolling_restart_that_follows_readiness_keeps_connections)
+        .run(upgrades::planned_work::paused_owner_keeps_its_proxied_connections)
+        .run(upgrades::planned_work::node_without_the_flows_of_a_peer_is_no_successor)
         .finish();
 }
 
 #[test]
 fn containers_splits_and_filters() {
     Scenario::on(Site::start_auto(Topology::Layer2, &Setup::unit(), &Site::layout()))
-        .alone(network_filters::container_on_any_node_is_served)
-        .alone(network_filters::firewall_that_resets_the_source_address_makes_auto_proxy)
-        .alone(network_filters::pg_hba_conf_that_lacks_the_source_address_makes_auto_proxy)
-        .run(network_filters::move_resets_proxied_clients_if_the_switch_has_port_security)
-        .run(network_filters::client_that_was_cut_off_with_the_owner_follows_the_address)
+        .alone(forwarding::network_filters::container_on_any_node_is_served)
+        .alone(forwarding::network_filters::firewall_that_resets_the_source_address_makes_auto_proxy)
+        .alone(forwarding::network_filters::pg_hba_conf_that_lacks_the_source_address_makes_auto_proxy)
+        .run(forwarding::network_filters::move_resets_proxied_clients_if_the_switch_has_port_security)
+        .run(forwarding::network_filters::client_that_was_cut_off_with_the_owner_follows_the_address)
         .finish();
 }
 
@@ -186,8 +179,8 @@ fn busy_udp() {
         &Setup::Plain,
         &Site::layout().patient(),
     ))
-    .run(busy_udp::only_client_leaves_a_server_without_power)
-    .run(busy_udp::idle_flows_give_way_at_the_limits)
+    .run(protocols::busy_udp::only_client_leaves_a_server_without_power)
+    .run(protocols::busy_udp::idle_flows_give_way_at_the_limits)
     .finish();
 }
 
@@ -198,50 +191,50 @@ fn bgp_with_one_address() {
         &Setup::Plain,
         &Site::layout().patient(),
     ))
-    .alone(network_filters::first_replies_are_never_lost)
-    .alone(network_filters::container_on_any_node_is_served)
+    .alone(forwarding::network_filters::first_replies_are_never_lost)
+    .alone(forwarding::network_filters::container_on_any_node_is_served)
     .finish();
 }
 
 #[test]
 fn servers_leave() {
-    use gentle_drains::Path::{HandedOver, Nat, Proxy};
+    use draining::gentle_drains::Path::{HandedOver, Nat, Proxy};
     Scenario::on(Site::start_with(
         Topology::Layer2,
         &Setup::Plain,
         &Site::layout().patient(),
     ))
-    .together(6, gentle_drains::rolling_restarts(&[Proxy, Nat, HandedOver]))
-    .run(gentle_drains::users_reconnect_to_their_desktops)
-    .run(lost_udp_servers::server_without_power_is_ejected)
-    .run(lost_udp_servers::stopped_collector_loses_all_its_senders)
-    .run(lost_udp_servers::ntp_check_finds_an_unsynchronized_server)
-    .run(gentle_drains::idle_connections_of_a_lost_node_are_closed)
+    .together(6, draining::gentle_drains::rolling_restarts(&[Proxy, Nat, HandedOver]))
+    .run(draining::gentle_drains::users_reconnect_to_their_desktops)
+    .run(health::lost_udp_servers::server_without_power_is_ejected)
+    .run(health::lost_udp_servers::stopped_collector_loses_all_its_senders)
+    .run(health::lost_udp_servers::ntp_check_finds_an_unsynchronized_server)
+    .run(draining::gentle_drains::idle_connections_of_a_lost_node_are_closed)
     .finish();
 }
 
 #[test]
 fn switches_and_shared_hosts() {
     Scenario::on(Site::start(Topology::Layer2))
-        .run(cables::dry_run_counts_resets_when_probes_do_not_arrive)
-        .run(cables::addresses_stay_when_the_switch_suppresses_broadcast)
-        .run(cables::lost_records_are_reported_without_traffic)
-        .run(shared_host::removed_filters_rules_and_routes_are_restored)
-        .run(shared_host::reverse_path_filters_that_use_the_mark_drop_nothing)
-        .run(shared_host::killed_node_resets_nothing_beside_a_tcx_program)
-        .run(shared_host::foreign_tcx_program_is_overtaken)
-        .run(shared_host::host_service_keeps_its_port_and_its_firewall)
-        .run(shared_host::vpn_that_starts_later_captures_no_second_chance)
-        .run(cables::nat_replies_follow_the_routing_table)
+        .run(forwarding::cables::dry_run_counts_resets_when_probes_do_not_arrive)
+        .run(forwarding::cables::addresses_stay_when_the_switch_suppresses_broadcast)
+        .run(forwarding::cables::lost_records_are_reported_without_traffic)
+        .run(install::shared_host::removed_filters_rules_and_routes_are_restored)
+        .run(install::shared_host::reverse_path_filters_that_use_the_mark_drop_nothing)
+        .run(install::shared_host::killed_node_resets_nothing_beside_a_tcx_program)
+        .run(install::shared_host::foreign_tcx_program_is_overtaken)
+        .run(install::shared_host::host_service_keeps_its_port_and_its_firewall)
+        .run(install::shared_host::vpn_that_starts_later_captures_no_second_chance)
+        .run(forwarding::cables::nat_replies_follow_the_routing_table)
         .finish();
 }
 
 #[test]
 fn nftables_and_ufw() {
     Scenario::on(Site::start_auto(Topology::Layer2, &Setup::unit(), &Site::layout()))
-        .run(firewalls::nftables)
-        .run(firewalls::listener_without_a_proxy_refuses_its_clients)
-        .run(firewalls::ufw)
+        .run(forwarding::firewalls::nftables)
+        .run(forwarding::firewalls::listener_without_a_proxy_refuses_its_clients)
+        .run(forwarding::firewalls::ufw)
         .finish();
 }
 
@@ -252,8 +245,8 @@ fn firewalld() {
         ..Site::layout()
     };
     Scenario::on(Site::start_auto(Topology::Layer2, &Setup::Plain, &layout))
-        .run(firewalls::firewalld)
-        .run(firewalls::preserved_client_address_keeps_to_the_firewall)
+        .run(forwarding::firewalls::firewalld)
+        .run(forwarding::firewalls::preserved_client_address_keeps_to_the_firewall)
         .finish();
 }
 
@@ -265,13 +258,13 @@ fn source_pools_and_cables() {
         &Site::layout(),
     ))
     // A node remembers which endpoints have answered its pings.
-    .run(cables::endpoints_that_filter_pings_are_probed_by_syn)
-    .run(cables::owner_that_reaches_no_endpoint_gives_up_the_address)
-    .run(cables::blocked_source_address_is_named_before_a_client_connects)
-    .run(cables::nat_connection_survives_the_loss_of_either_cable)
-    .run(cables::routed_neighbour_advertisement_claims_no_address)
-    .run(forwarding_diagnosis::what_the_kernel_cannot_forward_is_explained)
-    .run(cables::broadcast_address_and_rp_filter_are_named)
+    .run(forwarding::cables::endpoints_that_filter_pings_are_probed_by_syn)
+    .run(forwarding::cables::owner_that_reaches_no_endpoint_gives_up_the_address)
+    .run(forwarding::cables::blocked_source_address_is_named_before_a_client_connects)
+    .run(forwarding::cables::nat_connection_survives_the_loss_of_either_cable)
+    .run(forwarding::cables::routed_neighbour_advertisement_claims_no_address)
+    .run(forwarding::diagnosis::what_the_kernel_cannot_forward_is_explained)
+    .run(forwarding::cables::broadcast_address_and_rp_filter_are_named)
     .finish();
 }
 
@@ -282,21 +275,21 @@ fn sandbox() {
         &Setup::unit(),
         &Site::layout().keeping_flows(),
     ))
-    .run(forwarding_handover::sessions::a_session_keeps_its_name_counters_limits_and_log_line)
-    .run(forwarding_quic::handover::one_session_through_upgrade_and_power_cut)
-    .run(forwarding_survival::connections_survive_sigkill_a_power_cut_and_upgrades)
-    .run(floating_failover::a_killed_or_frozen_process_loses_its_addresses)
-    .run(in_place_upgrade_floating::upgrades_move_no_floating_address)
-    .run(host_problems::refused_program_is_reported_everywhere)
+    .run(forwarding::handover::sessions::a_session_keeps_its_name_counters_limits_and_log_line)
+    .run(forwarding::quic::handover::one_session_through_upgrade_and_power_cut)
+    .run(forwarding::survival::connections_survive_sigkill_a_power_cut_and_upgrades)
+    .run(floating::failover::a_killed_or_frozen_process_loses_its_addresses)
+    .run(upgrades::floating::upgrades_move_no_floating_address)
+    .run(install::host_problems::refused_program_is_reported_everywhere)
     .finish();
 }
 
 #[test]
 fn floods() {
     Scenario::on(Site::start_with(Topology::Layer2, &Setup::Plain, &small_table()))
-        .run(forwarding_floods::real_clients_connect_during_a_syn_flood_and_survive_their_node)
-        .run(forwarding_local_endpoints::resets_cookies_and_refusals)
-        .run(forwarding_diagnosis::a_flood_that_fills_the_flow_table_evicts_no_established_session)
+        .run(forwarding::floods::real_clients_connect_during_a_syn_flood_and_survive_their_node)
+        .run(forwarding::local_endpoints::resets_cookies_and_refusals)
+        .run(forwarding::diagnosis::a_flood_that_fills_the_flow_table_evicts_no_established_session)
         .finish();
 }
 
@@ -307,7 +300,7 @@ fn quic() {
         &Setup::Plain,
         &Site::layout().keeping_flows(),
     ))
-    .run(forwarding_quic::downloads::http3_survives_rebinding_and_power_cut)
+    .run(forwarding::quic::downloads::http3_survives_rebinding_and_power_cut)
     .finish();
 }
 
@@ -318,22 +311,25 @@ fn quic_and_floods_with_ecmp_both_ways() {
         &Setup::Plain,
         &small_table().keeping_flows(),
     ))
-    .alone(network_filters::first_replies_are_never_lost)
-    .run(forwarding_quic::handover::ipv6_replies_may_pass_any_node)
-    .together(2, gentle_drains::rolling_restarts(&[gentle_drains::Path::Nat]))
-    .run(forwarding_floods::cookies_work_when_replies_pass_other_nodes)
+    .alone(forwarding::network_filters::first_replies_are_never_lost)
+    .run(forwarding::quic::handover::ipv6_replies_may_pass_any_node)
+    .together(
+        2,
+        draining::gentle_drains::rolling_restarts(&[draining::gentle_drains::Path::Nat]),
+    )
+    .run(forwarding::floods::cookies_work_when_replies_pass_other_nodes)
     .finish();
 }
 
 #[test]
 fn rebalances_and_limits_with_ecmp() {
     Scenario::on(Site::start(Topology::Ecmp))
-        .run(forwarding_rebalance::forwarded_connections_spread_through_a_leader_loss)
-        .run(forwarding_rebalance::proxied_tls_connections_spread)
-        .alone(|site: &Site| truth::firewall_of_one_node_is_named(site, "TCP"))
-        .alone(|site: &Site| truth::firewall_of_one_node_is_named(site, "UDP"))
-        .run(forwarding_combined::drained_node_is_upgraded_while_a_peer_port_is_blocked)
-        .run(forwarding_cluster_limits::forwarded_limits_hold_with_ecmp_and_failover)
+        .run(forwarding::rebalance::forwarded_connections_spread_through_a_leader_loss)
+        .run(forwarding::rebalance::proxied_tls_connections_spread)
+        .alone(|site: &Site| observability::truth::firewall_of_one_node_is_named(site, "TCP"))
+        .alone(|site: &Site| observability::truth::firewall_of_one_node_is_named(site, "UDP"))
+        .run(forwarding::combined::drained_node_is_upgraded_while_a_peer_port_is_blocked)
+        .run(forwarding::cluster_limits::forwarded_limits_hold_with_ecmp_and_failover)
         .finish();
 }
 
@@ -344,15 +340,15 @@ fn ecmp_with_two_nics() {
         ..Site::layout()
     };
     Scenario::on(Site::start_with(Topology::Ecmp, &Setup::Plain, &layout))
-        .run(forwarding_combined::second_chances_avoid_a_node_without_its_client_link)
+        .run(forwarding::combined::second_chances_avoid_a_node_without_its_client_link)
         .finish();
 }
 
 #[test]
 fn edits() {
     Scenario::on(Site::start(Topology::Layer2))
-        .run(wrong_edits::no_wrong_edit_is_silent)
-        .run(wrong_edits::changes_of_nat_sources_warn)
+        .run(configuration::wrong_edits::no_wrong_edit_is_silent)
+        .run(configuration::wrong_edits::changes_of_nat_sources_warn)
         .finish();
 }
 
@@ -363,13 +359,13 @@ fn small_table() -> Layout {
 #[test]
 fn affinity_with_ecmp() {
     Scenario::on(Site::start(Topology::Ecmp))
-        .run(agreement::parallel_first_sessions_end_on_one_endpoint)
-        .run(agreement::path_fault_of_one_node_moves_no_client)
-        .run(agreement::short_outage_moves_a_client_on_all_nodes_or_none)
-        .run(agreement::change_of_mode_moves_no_client_back)
-        .run(agreement::short_outage_of_a_primary_without_failback_moves_nobody)
-        .run(agreement::affinity_group_follows_a_move_on_all_nodes_and_both_data_paths)
-        .run(agreement::node_that_missed_a_drain_pulls_no_client_back)
-        .run(agreement::node_without_a_leader_withdraws_only_while_another_has_one)
+        .run(forwarding::agreement::parallel_first_sessions_end_on_one_endpoint)
+        .run(forwarding::agreement::path_fault_of_one_node_moves_no_client)
+        .run(forwarding::agreement::short_outage_moves_a_client_on_all_nodes_or_none)
+        .run(forwarding::agreement::change_of_mode_moves_no_client_back)
+        .run(forwarding::agreement::short_outage_of_a_primary_without_failback_moves_nobody)
+        .run(forwarding::agreement::affinity_group_follows_a_move_on_all_nodes_and_both_data_paths)
+        .run(forwarding::agreement::node_that_missed_a_drain_pulls_no_client_back)
+        .run(forwarding::agreement::node_without_a_leader_withdraws_only_while_another_has_one)
         .finish();
 }

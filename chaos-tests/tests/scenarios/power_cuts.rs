@@ -6,43 +6,41 @@ use guideway_chaos_tests::lab::site::{Site, Topology};
 use guideway_chaos_tests::lab::{Layout, Setup};
 use guideway_chaos_tests::scenario::Scenario;
 
-use crate::{
-    client_address, forwarding_auto, forwarding_handover, forwarding_local_endpoints, forwarding_second_chance,
-    forwarding_survival, lost_connections, truth,
-};
+use crate::{forwarding, observability};
 
 #[test]
 fn layer_2_with_a_source_pool() {
     let mut scenario = Scenario::on(Site::start(Topology::Layer2));
-    if forwarding_survival::is_soak() {
-        scenario = scenario.run(truth::moves::ended_direct_return_connection_leaves_the_list);
+    if forwarding::survival::is_soak() {
+        scenario = scenario.run(observability::truth::moves::ended_direct_return_connection_leaves_the_list);
     }
     scenario
         .around(
             Site::lose_victim,
             &[
-                &forwarding_local_endpoints::connections_survive_moves_and_a_power_cut,
-                &forwarding_handover::without_handover_a_power_cut_loses_connections,
+                &forwarding::local_endpoints::connections_survive_moves_and_a_power_cut,
+                &forwarding::handover::without_handover_a_power_cut_loses_connections,
             ],
         )
-        .run(forwarding_survival::connections_older_than_a_second_survive_packet_loss_between_nodes)
-        .run(forwarding_survival::no_connection_is_lost_in_power_cuts)
+        .run(forwarding::survival::connections_older_than_a_second_survive_packet_loss_between_nodes)
+        .run(forwarding::survival::no_connection_is_lost_in_power_cuts)
         .finish();
 }
 
 #[test]
 fn ecmp_with_a_source_pool() {
     let mut scenario = Scenario::on(Site::start(Topology::Ecmp));
-    if forwarding_survival::is_soak() {
-        scenario = scenario.run(forwarding_survival::connections_older_than_a_second_survive_packet_loss_between_nodes);
+    if forwarding::survival::is_soak() {
+        scenario =
+            scenario.run(forwarding::survival::connections_older_than_a_second_survive_packet_loss_between_nodes);
     }
     scenario
-        .run(forwarding_survival::no_connection_is_lost_in_power_cuts)
+        .run(forwarding::survival::no_connection_is_lost_in_power_cuts)
         .around(
             Site::lose_victim,
             &[
-                &client_address::endpoints_see_clients_with_ecmp,
-                &lost_connections::silent_clients_of_a_lost_node_are_reset,
+                &forwarding::client_address::endpoints_see_clients_with_ecmp,
+                &forwarding::lost_connections::silent_clients_of_a_lost_node_are_reset,
             ],
         )
         .finish();
@@ -58,9 +56,9 @@ fn ecmp_both_ways() {
     .around(
         Site::lose_victim,
         &[
-            &forwarding_local_endpoints::connections_survive_moves_and_a_power_cut,
-            &forwarding_handover::replies_may_pass_any_node,
-            &forwarding_survival::replies_may_pass_any_node,
+            &forwarding::local_endpoints::connections_survive_moves_and_a_power_cut,
+            &forwarding::handover::replies_may_pass_any_node,
+            &forwarding::survival::replies_may_pass_any_node,
         ],
     )
     .finish();
@@ -71,14 +69,14 @@ fn layer_2_with_one_address() {
     let scenario = Scenario::on(auto(Topology::Layer2)).around(
         Site::lose_victim,
         &[
-            &lost_connections::first_connections_of_a_service_survive,
-            &client_address::endpoints_see_clients_with_layer_2,
-            &forwarding_local_endpoints::connections_survive_moves_and_a_power_cut,
-            &client_address::real_servers_see_clients,
-            &forwarding_handover::a_preserved_client_address_is_handed_over,
-            &forwarding_handover::applications_survive_a_power_cut,
-            &forwarding_auto::one_address_survives_an_upgrade_and_a_power_cut,
-            &lost_connections::silent_clients_of_a_lost_node_are_reset,
+            &forwarding::lost_connections::first_connections_of_a_service_survive,
+            &forwarding::client_address::endpoints_see_clients_with_layer_2,
+            &forwarding::local_endpoints::connections_survive_moves_and_a_power_cut,
+            &forwarding::client_address::real_servers_see_clients,
+            &forwarding::handover::a_preserved_client_address_is_handed_over,
+            &forwarding::handover::applications_survive_a_power_cut,
+            &forwarding::auto::one_address_survives_an_upgrade_and_a_power_cut,
+            &forwarding::lost_connections::silent_clients_of_a_lost_node_are_reset,
         ],
     );
     soak(scenario).finish();
@@ -89,14 +87,14 @@ fn ecmp_with_one_address() {
     let scenario = Scenario::on(auto(Topology::Ecmp)).around(
         Site::lose_victim,
         &[
-            &lost_connections::first_connections_of_a_service_survive,
-            &forwarding_local_endpoints::connections_survive_moves_and_a_power_cut,
-            &forwarding_handover::applications_survive_a_power_cut,
-            &forwarding_auto::one_address_survives_an_upgrade_and_a_power_cut,
+            &forwarding::lost_connections::first_connections_of_a_service_survive,
+            &forwarding::local_endpoints::connections_survive_moves_and_a_power_cut,
+            &forwarding::handover::applications_survive_a_power_cut,
+            &forwarding::auto::one_address_survives_an_upgrade_and_a_power_cut,
         ],
     );
     soak(scenario)
-        .run(forwarding_local_endpoints::auto_proxies_a_published_port_on_every_node)
+        .run(forwarding::local_endpoints::auto_proxies_a_published_port_on_every_node)
         .finish();
 }
 
@@ -105,7 +103,7 @@ fn layer_2_after_a_join() {
     Scenario::on(two_nodes(Topology::Layer2))
         .around(
             Site::join,
-            &[&forwarding_survival::a_node_that_has_just_joined_outlives_both_others],
+            &[&forwarding::survival::a_node_that_has_just_joined_outlives_both_others],
         )
         .finish();
 }
@@ -116,8 +114,8 @@ fn ecmp_after_a_join() {
         .around(
             Site::join,
             &[
-                &forwarding_survival::a_node_that_has_just_joined_outlives_both_others,
-                &forwarding_second_chance::an_ecmp_rehash_resets_no_proxied_connection,
+                &forwarding::survival::a_node_that_has_just_joined_outlives_both_others,
+                &forwarding::second_chance::an_ecmp_rehash_resets_no_proxied_connection,
             ],
         )
         .finish();
@@ -130,7 +128,7 @@ fn without_replication() {
         &Setup::Mutant("replication-off"),
         &Site::layout(),
     ))
-    .run(forwarding_survival::without_replication_a_power_cut_loses_connections)
+    .run(forwarding::survival::without_replication_a_power_cut_loses_connections)
     .finish();
 }
 
@@ -148,13 +146,13 @@ fn two_nodes(topology: Topology) -> Site {
 
 /// `GUIDEWAY_SOAK` asks for 19 more power cuts.
 fn soak(scenario: Scenario<Site>) -> Scenario<Site> {
-    let cuts = if forwarding_survival::is_soak() { 19 } else { 0 };
+    let cuts = if forwarding::survival::is_soak() { 19 } else { 0 };
     (0..cuts).fold(scenario, |scenario, _| {
         scenario.around(
             Site::lose_victim,
             &[
-                &forwarding_handover::applications_survive_a_power_cut,
-                &forwarding_auto::one_address_survives_an_upgrade_and_a_power_cut,
+                &forwarding::handover::applications_survive_a_power_cut,
+                &forwarding::auto::one_address_survives_an_upgrade_and_a_power_cut,
             ],
         )
     })

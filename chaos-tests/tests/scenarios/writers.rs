@@ -7,7 +7,7 @@ use guideway_chaos_tests::lab::site::{Site, Topology};
 use guideway_chaos_tests::lab::{Layout, Setup};
 use guideway_chaos_tests::scenario::Scenario;
 
-use crate::single_writer::{data_paths, edits, outages, patroni, recipes};
+use crate::routing::single_writer::{data_paths, edits, outages, patroni, recipes};
 
 #[test]
 fn switchover_and_partition() {
@@ -37,7 +37,7 @@ fn two_nodes_and_a_witness() {
         ..Site::layout()
     };
     Scenario::on(Site::start_with(Topology::Layer2, &Setup::Hardware, &layout))
-        .run(crate::problems::node_behind_a_blocked_peer_port_is_not_called_lost)
+        .run(crate::observability::problems::node_behind_a_blocked_peer_port_is_not_called_lost)
         .run(outages::leader_serves_while_the_nodes_are_cut_apart)
         .run(outages::node_that_reaches_no_endpoint_does_not_veto_a_failover)
         .run(outages::full_disk_moves_the_address)

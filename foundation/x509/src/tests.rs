@@ -1,4 +1,4 @@
-//! Certificates that the relaxed rules must still reject. `chaos-tests/tests/openssl_certificates.rs` has those that
+//! Certificates that the relaxed rules must still reject. `chaos-tests/tests/tls/openssl_certificates.rs` has those that
 //! they accept.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Translations of whole files. `chaos-tests/tests/import_haproxy.rs` compares them with the real HAProxy.
+//! Translations of whole files. `chaos-tests/tests/import/haproxy.rs` compares them with the real HAProxy.
 
 mod haproxy;
 mod others;

@@ -1,7 +1,7 @@
 //! The agreement oracle: two seconds after the last fault has healed, each client reaches one endpoint through every node.
 //!
 //! It runs the affinity simulation with partitions, restarts, verdicts, drains, redispatch, parallel sessions and changes of mode. A
-//! second table of the proxy stands in for the kernel's affinity entries; `chaos-tests/tests/agreement.rs` covers the real ones.
+//! second table of the proxy stands in for the kernel's affinity entries; `chaos-tests/tests/forwarding/agreement.rs` covers the real ones.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
