@@ -11,12 +11,12 @@ use std::sync::Arc;
 use guideway_dataplane::{AccessLogTarget, Config, DataPlane, Driver, Observer};
 use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
 use guideway_plan::Plan;
-use guideway_plan::meta::Uid;
 use guideway_plan::node::{BindAddress, BindResult, Protocol, SocketKey};
 use guideway_plan::plan::{
     EndpointPhase, Entry, HostPattern, Listener, ListenerName, ListenerService, OpaqueListener, Pool, PoolId, Route,
     TlsHandling, TlsListener, TlsPort,
 };
+use guideway_plan::values::Uid;
 
 /// Any seed works for a single process.
 const SEED: Seed = Seed([7; 16]);

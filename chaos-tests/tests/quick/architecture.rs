@@ -191,7 +191,7 @@ const LAYERS: [(&str, &str); 9] = [
     ),
     (
         "model/plan",
-        "explanation fair digest node floating flow pin lease plan ban diagnosis health session traffic member trace port_probe",
+        "values explanation fair digest node floating flow pin lease plan ban diagnosis health session traffic member trace port_probe",
     ),
     (
         "model/status",

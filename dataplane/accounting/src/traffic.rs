@@ -18,8 +18,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use guideway_plan::NodeId;
-use guideway_plan::meta::UnixMillis;
 use guideway_plan::traffic::{ClosedQuery, ClosedSession, Key, RouteName, Stats, StatsQuery};
+use guideway_plan::values::UnixMillis;
 use metrics::Counter;
 
 use self::closed::{ClosedLog, ClosedRecord, PendingRecords};

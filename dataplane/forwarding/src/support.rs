@@ -8,7 +8,7 @@ use guideway_plan::plan::{
     AffinityKind, Algorithm, ClientSettings, EndpointPhase, Entry, KernelRefusals, Listener, ListenerService, Pool,
     Route, TlsHandling, TlsListener, Upstream,
 };
-use guideway_plan::resource::{ForwardingMode, PortRange};
+use guideway_plan::values::{ForwardingMode, PortRange};
 
 use crate::tables::MAX_ENDPOINTS;
 

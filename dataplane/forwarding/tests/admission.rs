@@ -9,7 +9,7 @@ use guideway_plan::Plan;
 use guideway_plan::diagnosis::Cause;
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::{AcceptLimit, BackendSettings, ClientSettings, GuardSettings, Rate, SourceFilter};
-use guideway_plan::resource::ForwardingMode;
+use guideway_plan::values::ForwardingMode;
 
 use crate::bed::frames::{IN, ends, syn, tcp, udp};
 use crate::bed::{DROP, Node, REDIRECT, SEED, client, listener, mode, plan, pool, socket, until, vip};

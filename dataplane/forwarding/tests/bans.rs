@@ -6,7 +6,8 @@ use guideway_forwarding::{Event, Reason};
 use guideway_plan::ban::BanTable;
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::ClientSettings;
-use guideway_plan::resource::{Ban, BanGateway, ForwardingMode};
+use guideway_plan::values::{BanGateway, ForwardingMode};
+use guideway_resources::resource::Ban;
 
 use crate::bed::frames::syn;
 use crate::bed::{Node, REDIRECT, client, mode, pool, socket, vip};

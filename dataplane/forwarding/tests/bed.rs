@@ -15,14 +15,14 @@ use guideway_forwarding::{
 };
 use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
 use guideway_netns::Namespace;
-use guideway_plan::meta::Uid;
 use guideway_plan::node::{BindAddress, Protocol, SocketKey};
 use guideway_plan::plan::{
     BackendSettings, ClientSettings, EndpointPhase, Entry, Listener, ListenerName, ListenerService, OpaqueListener,
     Pool, PoolId, Route, Upstream,
 };
-use guideway_plan::resource::ForwardingMode;
 use guideway_plan::session::{SessionRow, SessionState};
+use guideway_plan::values::ForwardingMode;
+use guideway_plan::values::Uid;
 use guideway_plan::{NodeId, Plan};
 use rustix::net::{AddressFamily, RecvFlags, SocketType, eth};
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use guideway_forwarding::{Event, Reason};
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::{ClientSettings, Plan};
-use guideway_plan::resource::ForwardingMode;
+use guideway_plan::values::ForwardingMode;
 
 use crate::bed::frames::{IN, ends, syn, tcp};
 use crate::bed::{Node, active_active, client, exchange, mode, plan, pool, socket, until, vip};

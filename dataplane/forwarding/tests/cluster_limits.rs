@@ -6,7 +6,7 @@ use guideway_forwarding::Cluster;
 use guideway_plan::Plan;
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::{Algorithm, BackendSettings, ClientSettings, ClusterGuard, GuardSettings, LimitScope, Pool};
-use guideway_plan::resource::ForwardingMode;
+use guideway_plan::values::ForwardingMode;
 
 use crate::bed::frames::syn;
 use crate::bed::{Node, REDIRECT, active_active, client, cluster, mode, plan, pool, socket, vip};

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use etherparse::{NetSlice, SlicedPacket, TcpHeader, TcpOptionElement, TransportSlice};
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::ClientSettings;
-use guideway_plan::resource::ForwardingMode;
+use guideway_plan::values::ForwardingMode;
 
 use crate::bed::frames::{IN, ip};
 use crate::bed::{Node, client, host, mode, plan, pool, socket, vip};

@@ -9,9 +9,9 @@ use etherparse::TcpOptionElement::{
 use etherparse::{NetSlice, SlicedPacket, TcpHeader, TcpOptionElement, TransportSlice};
 use guideway_forwarding::{Event, Reason};
 use guideway_plan::node::Protocol;
-use guideway_plan::resource::ForwardingMode;
 use guideway_plan::session::SessionState;
 use guideway_plan::trace::Step;
+use guideway_plan::values::ForwardingMode;
 
 use crate::bed::frames::{IN, ends, ip, syn};
 use crate::bed::{DROP, Node, REDIRECT, client, host, mode, plan, pool, socket, until, vip};

@@ -3,7 +3,7 @@
 use aya::maps::{Array, Map, MapData, MapInfo};
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::ClientSettings;
-use guideway_plan::resource::ForwardingMode;
+use guideway_plan::values::ForwardingMode;
 
 use crate::bed::frames::{IN, ends, syn, tcp, udp};
 use crate::bed::{Node, client, mode, pool, socket, until, vip};

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::ClientSettings;
-use guideway_plan::resource::ForwardingMode;
+use guideway_plan::values::ForwardingMode;
 
 use crate::bed::frames::{IN, ends, syn, tcp, udp};
 use crate::bed::{DROP, Node, PASS, REDIRECT, client, cluster, host, mode, plan, pool, socket, until, vip};

@@ -9,7 +9,7 @@ use guideway_plan::Plan;
 use guideway_plan::diagnosis::Cause;
 use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::plan::{ClientSettings, GuardSettings, SourceFilter};
-use guideway_plan::resource::ForwardingMode;
+use guideway_plan::values::ForwardingMode;
 
 use crate::admission::wait_for_finding;
 use crate::bed::frames::{IN, ends, syn, tcp, udp};

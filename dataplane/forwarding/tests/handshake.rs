@@ -6,8 +6,8 @@ use etherparse::TcpHeader;
 use guideway_forwarding::{Event, Failure};
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::{ClientSettings, Why};
-use guideway_plan::resource::ForwardingMode;
 use guideway_plan::session::SessionState::{Connecting, Established};
+use guideway_plan::values::ForwardingMode;
 
 use crate::bed::frames::{IN, ends, ip, syn, tcp};
 use crate::bed::{DROP, Node, REDIRECT, active_active, client, exchange, mode, plan, pool, socket, until, vip};

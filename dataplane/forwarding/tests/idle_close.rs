@@ -7,7 +7,7 @@ use etherparse::{SlicedPacket, TransportSlice};
 use guideway_accounting::IdleSession;
 use guideway_forwarding::{Event, Reason};
 use guideway_plan::node::Protocol;
-use guideway_plan::resource::ForwardingMode;
+use guideway_plan::values::ForwardingMode;
 
 use crate::bed::frames::{IN, ends, syn, tcp};
 use crate::bed::{DROP, Node, REDIRECT, client, until, vip};

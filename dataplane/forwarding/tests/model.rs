@@ -7,8 +7,8 @@ use std::net::SocketAddr;
 
 use guideway_maglev::hash;
 use guideway_plan::node::Protocol;
-use guideway_plan::resource::ForwardingMode;
 use guideway_plan::session::SessionState;
+use guideway_plan::values::ForwardingMode;
 
 use crate::bed::frames::{IN, OUT, ends, tcp};
 use crate::bed::{Node, SEED, client, vip};

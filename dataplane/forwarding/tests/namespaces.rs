@@ -10,8 +10,8 @@ use guideway_accounting::handover::{HandoverError, KernelForwarding};
 use guideway_plan::Plan;
 use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::plan::{ClientSettings, GuardSettings, Pool, QuicSettings, Rate};
-use guideway_plan::resource::ForwardingMode;
 use guideway_plan::session::HandoverFailure;
+use guideway_plan::values::ForwardingMode;
 use metrics_exporter_prometheus::PrometheusBuilder;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 

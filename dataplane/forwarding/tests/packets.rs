@@ -7,8 +7,8 @@ use etherparse::{Ipv4Header, SlicedPacket, TransportSlice};
 use guideway_forwarding::{Event, Reason};
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::ClientSettings;
-use guideway_plan::resource::ForwardingMode;
 use guideway_plan::session::SessionState;
+use guideway_plan::values::ForwardingMode;
 
 use crate::bed::frames::{IN, OUT, ends, ip, syn, tcp, udp};
 use crate::bed::{DROP, Node, PASS, REDIRECT, client, host, mode, pool, socket, vip};

@@ -8,8 +8,8 @@ use guideway_forwarding::{Event, Reason};
 use guideway_plan::Plan;
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::{ClientSettings, Entry, GuardSettings};
-use guideway_plan::resource::ForwardingMode;
 use guideway_plan::session::SessionState::{Connecting, Established};
+use guideway_plan::values::ForwardingMode;
 
 use crate::bed::frames::{IN, ends, syn, tcp};
 use crate::bed::{

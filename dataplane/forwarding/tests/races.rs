@@ -8,7 +8,7 @@ use std::time::Duration;
 use aya::programs::{TestRun as _, TestRunOptions};
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::{ClientSettings, GuardSettings, Rate};
-use guideway_plan::resource::ForwardingMode;
+use guideway_plan::values::ForwardingMode;
 
 use crate::bed::frames::{IN, syn, tcp};
 use crate::bed::{Node, REDIRECT, client, mode, plan, pool, socket, vip};

@@ -19,7 +19,7 @@ use guideway_maglev::Seed;
 use guideway_plan::lease::{WriterLease, WriterLeases};
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::ClientSettings;
-use guideway_plan::resource::ForwardingMode;
+use guideway_plan::values::ForwardingMode;
 use guideway_plan::{NodeId, Plan};
 use rustix::time::{ClockId, clock_gettime};
 use serde::Deserialize;

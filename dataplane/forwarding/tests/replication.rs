@@ -11,8 +11,8 @@ use guideway_forwarding::{Cluster, Event, Reason};
 use guideway_plan::NodeId;
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::ClientSettings;
-use guideway_plan::resource::ForwardingMode;
 use guideway_plan::session::SessionState;
+use guideway_plan::values::ForwardingMode;
 
 use crate::bed::frames::{IN, OUT, ends, syn, tcp, udp};
 use crate::bed::{DROP, Node, REDIRECT, active_active, client, cluster, host, mode, plan, pool, socket, until, vip};

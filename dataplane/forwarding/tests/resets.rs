@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use guideway_forwarding::{Event, Reason};
 use guideway_plan::node::Protocol;
-use guideway_plan::resource::ForwardingMode;
 use guideway_plan::session::SessionState::Established;
+use guideway_plan::values::ForwardingMode;
 
 use crate::bed::frames::{IN, syn, tcp};
 use crate::bed::{Node, client, vip};

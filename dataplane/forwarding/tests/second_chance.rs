@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use guideway_forwarding::Cluster;
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::ClientSettings;
-use guideway_plan::resource::ForwardingMode;
+use guideway_plan::values::ForwardingMode;
 
 use crate::bed::frames::{IN, tcp};
 use crate::bed::{Node, REDIRECT, client, cluster, mode, plan, pool, socket, vip};

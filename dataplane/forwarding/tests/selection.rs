@@ -9,7 +9,7 @@ use guideway_forwarding::{Event, Failure, PinMove};
 use guideway_plan::node::Protocol;
 use guideway_plan::pin::Pins;
 use guideway_plan::plan::{AffinityKind, Algorithm, ClientSettings, EndpointPhase, Entry, Pool, Why};
-use guideway_plan::resource::ForwardingMode;
+use guideway_plan::values::ForwardingMode;
 
 use crate::bed::frames::{IN, ends, syn, tcp, udp};
 use crate::bed::{DROP, Node, SEED, client, mode, plan, pool, socket, until, vip};

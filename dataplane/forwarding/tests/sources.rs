@@ -7,7 +7,7 @@ use std::time::Duration;
 use guideway_forwarding::FloatingAddress;
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::{AffinityKind, ClientSettings};
-use guideway_plan::resource::ForwardingMode;
+use guideway_plan::values::ForwardingMode;
 use guideway_plan::{NodeId, Plan};
 
 use crate::bed::frames::{IN, ends, syn, udp};

@@ -9,8 +9,8 @@ use aya::programs::{TestRun as _, TestRunOptions};
 use guideway_accounting::Tracer;
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::{ClientSettings, Why};
-use guideway_plan::resource::ForwardingMode;
 use guideway_plan::trace::{PacketKind, Step, TraceEvent, TraceFilter, TraceQuery};
+use guideway_plan::values::ForwardingMode;
 
 use crate::bed::frames::{IN, ends, syn, tcp, udp};
 use crate::bed::{Node, client, mode, pool, socket, until, vip};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use guideway_plan::certificate::ServerCertificate;
 use guideway_plan::health::{Data, SecretKey};
+use guideway_plan::values::ServerCertificate;
 
 /// The decrypted values and the client certificate of one check. Not `Debug`, so that they reach no log.
 #[derive(Default)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use guideway_health::{Config, Prober};
 use guideway_plan::health::{Check, CheckTarget, DnsProbe, Exchange, HttpProbe, LocalHealth, Probe};
-use guideway_plan::resource::{ActiveHealthCheck, ActiveHealthCheckType};
+use guideway_resources::resource::{ActiveHealthCheck, ActiveHealthCheckType};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 

@@ -85,7 +85,7 @@ pub fn whole(room: u64, bytes: usize, segment: Option<u16>) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use guideway_plan::resource::AmplificationGuard;
+    use guideway_plan::values::AmplificationGuard;
 
     use super::*;
 

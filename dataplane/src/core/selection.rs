@@ -232,8 +232,8 @@ mod tests {
     use std::sync::Arc;
 
     use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
-    use guideway_plan::meta::Uid;
     use guideway_plan::plan::{EndpointPhase, Phase, PoolId};
+    use guideway_plan::values::Uid;
 
     use super::*;
 

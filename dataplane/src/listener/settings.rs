@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use guideway_plan::pin::PoolNumber;
 use guideway_plan::plan::{BackendSettings, ClientSettings, ProxyOut};
-use guideway_plan::resource::ForwardingMode;
+use guideway_plan::values::ForwardingMode;
 
 use crate::core::expiry::Timeouts;
 use crate::io::sockets::tuning::Tuning;

@@ -9,8 +9,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use guideway_accounting::Outcome;
-use guideway_plan::certificate::ClientIdentity;
 use guideway_plan::trace::Step;
+use guideway_plan::values::ClientIdentity;
 use guideway_x509::Violation;
 use rustls::ProtocolVersion;
 use rustls::server::Accepted;

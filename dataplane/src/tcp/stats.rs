@@ -13,12 +13,12 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use guideway_accounting::{Batch, ClosedRecord, Closing, HeaderKind, Line, ListenerCounters, Outcome, TlsInfo, Tracer};
-use guideway_plan::certificate::ClientIdentity;
 use guideway_plan::diagnosis::{Basis, Cause};
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::Why;
 use guideway_plan::session::{LocalSessionId, Performance, TablePosition};
 use guideway_plan::trace::Step;
+use guideway_plan::values::ClientIdentity;
 use rustix::io::Errno;
 
 use crate::core::client_hello::Hello;

@@ -3,8 +3,8 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use guideway_plan::certificate::ClientIdentity;
 use guideway_plan::plan::BackendTls;
+use guideway_plan::values::ClientIdentity;
 
 use crate::core::client_hello::{Hello, HelloReader};
 use crate::core::close_reason::CloseReason;

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use guideway_accounting::{Names, Side, Tracer};
-use guideway_plan::resource::ForwardingMode;
 use guideway_plan::trace::{Peer, Step, TraceEvent};
+use guideway_plan::values::ForwardingMode;
 
 /// An event without packet and endpoint, which happens now.
 pub(crate) fn event(names: &Names, (client, to): (SocketAddr, SocketAddr), step: Step) -> TraceEvent {

@@ -3,11 +3,11 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 
 use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
 use guideway_plan::Plan;
-use guideway_plan::meta::Uid;
 use guideway_plan::node::{BindAddress, Protocol, SocketKey};
 use guideway_plan::plan::{
     EndpointPhase, Entry, Listener, ListenerName, ListenerService, OpaqueListener, Pool, PoolId, Route,
 };
+use guideway_plan::values::Uid;
 
 use super::*;
 use crate::config::Config;

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
 use guideway_plan::Plan;
-use guideway_plan::meta::Uid;
 use guideway_plan::node::{BindAddress, Protocol, SocketKey};
 use guideway_plan::pin::PoolNumber;
 use guideway_plan::plan::{
     Affinity, BackendSettings, ClientSettings, EndpointPhase, Entry, Listener, ListenerName, ListenerService,
     OpaqueListener, Phase, Pool, PoolId, Route, Upstream,
 };
+use guideway_plan::values::Uid;
 
 /// A target and its weight.
 pub(crate) type Share = (Target, u64);

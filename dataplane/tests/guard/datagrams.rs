@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use guideway_dataplane::Driver;
 use guideway_plan::plan::{Amplification, DatagramBounds, GuardSettings, Rate, UdpSettings};
-use guideway_plan::resource::AmplificationGuard;
+use guideway_plan::values::AmplificationGuard;
 
 use super::clients::{expect_closed, filter, settings, source};
 use crate::bed::datagrams::{Server, UdpPort, client, client_on, listener, mirror};

@@ -2,7 +2,7 @@
 //!
 //! The names of sessions become part of further commands, so one with a space, a quote or a control character is skipped.
 
-use guideway_plan::resource::AddressRange;
+use guideway_plan::values::AddressRange;
 use serde_json::Value;
 
 /// One line of a reply from BIRD.

@@ -9,7 +9,7 @@ use guideway_netns::Namespace;
 use guideway_plan::NodeId;
 use guideway_plan::floating::{Assignment, ProblemKind};
 use guideway_plan::node::Incarnation;
-use guideway_plan::resource::Announce;
+use guideway_plan::values::Announce;
 use guideway_vip::core::Membership;
 use guideway_vip::wire::HeartbeatKey;
 use guideway_vip::{Announcer, Config, Listening, Settings, View};

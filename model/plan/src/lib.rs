@@ -20,11 +20,8 @@ pub mod port_probe;
 pub mod session;
 pub mod trace;
 pub mod traffic;
+pub mod values;
 
 pub use self::explanation::Explanation;
-pub use guideway_resources::kind::Kind;
-pub use guideway_resources::object::{Object, ObjectKey};
-pub use guideway_resources::{certificate, duration, kind, meta, object, resource};
-
 pub use crate::node::{Incarnation, NodeId};
 pub use crate::plan::Plan;

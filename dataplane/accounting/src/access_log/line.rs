@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use guideway_plan::certificate::ClientIdentity;
 use guideway_plan::node::Protocol;
 use guideway_plan::session::Performance;
+use guideway_plan::values::ClientIdentity;
 use serde::{Serialize, Serializer};
 
 use crate::close_reason::CloseReason;

@@ -11,11 +11,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use guideway_plan::NodeId;
-use guideway_plan::meta::UnixMillis;
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::ListenerName;
 use guideway_plan::session::{LocalSessionId, Performance};
 use guideway_plan::traffic::{ClosedId, ClosedSession, Outcome};
+use guideway_plan::values::UnixMillis;
 
 use super::outcome::{is_error, outcome};
 use super::{lock, now};

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use guideway_plan::meta::UnixMillis;
 use guideway_plan::traffic::{History, Rates, Resolution};
+use guideway_plan::values::UnixMillis;
 
 use super::delta::Totals;
 

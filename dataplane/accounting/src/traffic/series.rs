@@ -1,7 +1,7 @@
 //! The statistics of one key, summed over all workers.
 
-use guideway_plan::meta::UnixMillis;
 use guideway_plan::traffic::{Latencies, Resolution, Stats, Window};
+use guideway_plan::values::UnixMillis;
 
 use super::delta::{Delta, Totals};
 use super::history::{Ring, step_of};

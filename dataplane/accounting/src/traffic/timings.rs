@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use guideway_plan::meta::UnixMillis;
 use guideway_plan::traffic::Latencies;
+use guideway_plan::values::UnixMillis;
 
 use crate::measurement::Measurement;
 

@@ -7,7 +7,7 @@ use aya::programs::{SchedClassifier, TestRun as _, TestRunOptions};
 use guideway_forwarding::{Cluster, FloatingAddress};
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::ClientSettings;
-use guideway_plan::resource::ForwardingMode;
+use guideway_plan::values::ForwardingMode;
 use guideway_plan::{NodeId, Plan};
 use rustix::time::{ClockId, clock_gettime};
 

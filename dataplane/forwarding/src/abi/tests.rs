@@ -65,7 +65,10 @@ fn layouts_and_constants_match_the_program() {
     ));
     let udp_ports = guideway_plan::plan::BackendSettings::TRANSPARENT_UDP_PORTS;
     claims.push(format!("FIRST_TRANSPARENT_PORT == {}", udp_ports.start()));
-    claims.push(format!("MAX_BANS == 2 * {}", guideway_plan::resource::Ban::MAX_ENTRIES));
+    claims.push(format!(
+        "MAX_BANS == 2 * {}",
+        guideway_resources::resource::Ban::MAX_ENTRIES
+    ));
     claims.push(format!("MAX_TRACES == {}", guideway_plan::trace::MAX_TRACES));
     for (counter, _) in Counter::ALL {
         claims.push(format!(

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use guideway_plan::diagnosis::Cause;
-use guideway_plan::resource::ForwardingMode;
+use guideway_plan::values::ForwardingMode;
 
 use super::flow_table::listing;
 use super::{Engine, Inputs, Program, Running, now};

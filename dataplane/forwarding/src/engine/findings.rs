@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use guideway_plan::diagnosis::{Cause, Finding, Subject};
 use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::plan::Pool;
-use guideway_plan::resource::ForwardingMode;
+use guideway_plan::values::ForwardingMode;
 
 use super::auto::{Basis, Mode, Permission, blocked};
 use super::endpoint_probes::{Evidence, MISSES, UNANSWERED_INTERVAL};

@@ -8,7 +8,7 @@ use std::time::SystemTime;
 use aya::maps::MapError;
 use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::plan::{ListenerName, Pool};
-use guideway_plan::resource::ForwardingMode;
+use guideway_plan::values::ForwardingMode;
 
 use super::flow_table::tracked::{Tracked, state};
 use super::listeners::{accept_limit, endpoints};

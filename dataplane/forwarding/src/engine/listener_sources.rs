@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::sync::PoisonError;
 
-use guideway_plan::resource::ForwardingMode;
+use guideway_plan::values::ForwardingMode;
 
 use super::Inputs;
 use super::services::Service;

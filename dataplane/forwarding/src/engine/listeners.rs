@@ -8,7 +8,7 @@ use aya::maps::MapError;
 use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::pin::{PinKey, Pins, PoolNumber};
 use guideway_plan::plan::{self, AffinityKind, Algorithm, Entry, ListenerName, Pool, Refusal};
-use guideway_plan::resource::{ForwardingMode, PortRange};
+use guideway_plan::values::{ForwardingMode, PortRange};
 
 use super::floods::reserved_ports;
 use super::namespace_shares::reserve_intervals;

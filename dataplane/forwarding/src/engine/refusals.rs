@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use guideway_plan::health::{Check, Engine as Database, Probe};
 use guideway_plan::plan::Pool;
-use guideway_plan::resource::ForwardingMode;
+use guideway_plan::values::ForwardingMode;
 
 use super::endpoint_probes::{keys, reserved_port};
 use super::services::Service;

@@ -16,7 +16,7 @@ use guideway_plan::plan::{
     AffinityKind, BackendSettings, ClientSettings, Entry, Listener, ListenerName, ListenerService, PlanFilter, Pool,
     Route, TlsHandling,
 };
-use guideway_plan::resource::{ForwardingMode, PortRange};
+use guideway_plan::values::{ForwardingMode, PortRange};
 use guideway_plan::{Plan, fair};
 
 use super::Inputs;
@@ -497,8 +497,8 @@ impl Inputs {
 #[cfg(test)]
 mod tests {
     use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
-    use guideway_plan::meta::Uid;
     use guideway_plan::plan::{EndpointPhase, OpaqueListener, PoolId, Upstream};
+    use guideway_plan::values::Uid;
 
     use super::*;
 

@@ -9,8 +9,8 @@ use std::time::Instant;
 use aya::maps::MapError;
 use guideway_accounting::{ActiveTrace, Tracer};
 use guideway_plan::node::Protocol;
-use guideway_plan::resource::ForwardingMode;
 use guideway_plan::trace::{MAX_TRACES, TraceEvent, TraceFilter};
+use guideway_plan::values::ForwardingMode;
 
 use super::{Engine, FlowTable, Inputs, Program, now};
 use crate::abi::{self, Tuple, mode, trace};

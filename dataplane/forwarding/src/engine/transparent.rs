@@ -11,7 +11,7 @@ use guideway_plan::diagnosis::{Cause, Finding, Subject};
 use guideway_plan::fair;
 use guideway_plan::node::{BindAddress, Protocol, SocketKey};
 use guideway_plan::plan::{Listener, Pool, Route};
-use guideway_plan::resource::PortRange;
+use guideway_plan::values::PortRange;
 
 use super::findings::finding;
 use super::{Engine, Inputs, PeerProbes, Program, Routes, now, number};

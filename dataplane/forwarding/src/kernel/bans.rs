@@ -7,7 +7,7 @@ use aya::maps::lpm_trie::{Key, LpmTrie};
 use aya::maps::{Map, MapData, MapError};
 use guideway_plan::ban::{BanScope, BanTable};
 use guideway_plan::plan::ListenerName;
-use guideway_plan::resource::BanGateway;
+use guideway_plan::values::BanGateway;
 
 use super::Mirror;
 use super::routes::key;

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::ClientSettings;
-use guideway_plan::resource::ForwardingMode;
 use guideway_plan::session::{LocalSessionId, SessionRow};
+use guideway_plan::values::ForwardingMode;
 
 use super::{AUTHENTICATED, MAC, Messages, SLOT_BYTES, Status, decode, flow_table, golden, receive};
 use crate::bed::frames::ends;

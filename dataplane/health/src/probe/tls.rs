@@ -3,8 +3,8 @@
 use std::io;
 use std::sync::{Arc, LazyLock};
 
-use guideway_plan::certificate::ServerCertificate;
 use guideway_plan::health::{Probe, TlsProbe, Trust};
+use guideway_plan::values::ServerCertificate;
 use guideway_x509::{Roots, ServerVerifier, Violation};
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};

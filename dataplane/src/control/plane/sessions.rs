@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_accounting::{IdleSession, SessionWatch};
-use guideway_plan::resource::ForwardingMode;
 use guideway_plan::session::{LocalSessionId, SessionDetail, SessionRow};
+use guideway_plan::values::ForwardingMode;
 
 use super::DataPlane;
 use crate::core::close_reason::CloseReason;

@@ -2,10 +2,10 @@ use std::collections::BTreeSet;
 
 use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
 use guideway_plan::flow::FlowKey;
-use guideway_plan::meta::Uid;
 use guideway_plan::node::{Incarnation, NodeId, Protocol};
 use guideway_plan::pin::Holder;
 use guideway_plan::plan::{Affinity, EndpointPhase, Entry, Phase, PoolId, Replication};
+use guideway_plan::values::Uid;
 
 use super::*;
 

@@ -7,7 +7,7 @@ use guideway_plan::node::Protocol;
 use guideway_plan::plan::{
     ClusterGuard, Entry, LimitScope, Listener, ListenerName, ListenerService, Pool, Rate, Route,
 };
-use guideway_plan::resource::ForwardingMode;
+use guideway_plan::values::ForwardingMode;
 
 use super::LimitKey;
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use guideway_maglev::{Seed, Table, TableSize, Target, Weighted};
-use guideway_plan::meta::Uid;
 use guideway_plan::plan::{EndpointPhase, Entry, KeyKind, PoolId, Standby};
-use guideway_plan::resource::Failback;
+use guideway_plan::values::Failback;
+use guideway_plan::values::Uid;
 
 use super::*;
 use crate::core::selection::{ConnectFailure, Sources, TryLimits};

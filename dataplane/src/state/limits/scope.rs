@@ -89,8 +89,8 @@ impl Scopes {
 mod tests {
     use std::time::Duration;
 
-    use guideway_plan::meta::Uid;
     use guideway_plan::plan::Rate;
+    use guideway_plan::values::Uid;
 
     use super::*;
 

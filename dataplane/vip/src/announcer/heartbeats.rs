@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use guideway_plan::floating::{AddressProblem, AddressReport, Assignment, MoveReason, Ownership, ProblemKind, Yield};
-use guideway_plan::resource::Announce;
+use guideway_plan::values::Announce;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::link::Link;

@@ -2,7 +2,7 @@
 
 mod released;
 
-use guideway_plan::resource::Announce;
+use guideway_plan::values::Announce;
 
 use super::*;
 

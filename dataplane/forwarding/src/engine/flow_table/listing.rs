@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_plan::resource::ForwardingMode;
 use guideway_plan::session::{LocalSessionId, Performance, SessionDetail, SessionRow, SessionState};
+use guideway_plan::values::ForwardingMode;
 
 use crate::abi::{FROM_CLIENT, FROM_ENDPOINT, Flow, flag, mode};
 use crate::engine::peers::is_open;

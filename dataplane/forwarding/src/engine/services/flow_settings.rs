@@ -2,7 +2,7 @@
 
 use guideway_plan::health::Probe;
 use guideway_plan::node::Protocol;
-use guideway_plan::resource::ForwardingMode;
+use guideway_plan::values::ForwardingMode;
 use siphasher::sip::SipHasher24;
 
 use super::{Service, dialed};

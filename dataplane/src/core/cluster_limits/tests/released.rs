@@ -1,8 +1,8 @@
 //! Reports match the golden file of the last release, which has [`report`] in hexadecimal; see `docs/reference/compatibility.md`.
 
 use guideway_plan::NodeId;
-use guideway_plan::meta::Uid;
 use guideway_plan::plan::PoolId;
+use guideway_plan::values::Uid;
 
 use super::listener;
 use crate::core::cluster_limits::{ALL_CLIENTS, LimitKey, Report, Usage};
