@@ -7,6 +7,8 @@ mod clsact;
 mod conntrack;
 mod link;
 mod monitor;
+mod netfilter;
+mod nftables;
 mod routes;
 mod sockets;
 
@@ -27,6 +29,7 @@ pub use self::clsact::Filter;
 pub use self::conntrack::forget_connections;
 pub use self::link::Link;
 pub use self::monitor::Monitor;
+pub use self::nftables::{CopyRule, CopyTable};
 pub use self::routes::RouteEntry;
 pub use self::sockets::{TcpSocket, abort_looped_connections, is_idle_listener};
 
