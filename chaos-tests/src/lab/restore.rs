@@ -86,8 +86,10 @@ impl Lab {
     }
 
     fn tables(&self, number: u8) -> BTreeSet<String> {
+        // A node's own tables come and go with its routes.
         self.must(number, "nft list tables")
             .lines()
+            .filter(|table| !table.contains(" guideway-"))
             .map(str::to_owned)
             .collect()
     }

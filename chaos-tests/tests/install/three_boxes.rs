@@ -14,7 +14,7 @@ use std::path::Path;
 use guideway_chaos_tests::boxes::Boxes;
 use guideway_chaos_tests::postgres::Postgres;
 use guideway_chaos_tests::process::Process;
-use guideway_chaos_tests::{page, repository, unit, visits, wait};
+use guideway_chaos_tests::{page, unit, visits, wait};
 use rustix::process::Signal;
 
 const RUN: &str = "guideway run --config /etc/guideway/guideway.toml";
@@ -113,9 +113,6 @@ fn install_guide_builds_a_working_cluster() {
         })
     };
     let floating = SocketAddr::new(Boxes::address(100).into(), PORT);
-    wait::until("the proxy serves the client", || postgres.psql(floating, "select 1"));
-    shows("firewall does not admit every client");
-    run_on(&boxes, 1, &allow_step(), "").expect("an ACL");
     shows("yes (NAT)");
 
     let kubeconfig = boxes.run(1, "cat /var/lib/guideway/admin.kubeconfig", &[]);
@@ -172,14 +169,6 @@ fn install_guide_builds_a_working_cluster() {
         owner
     );
     assert!(denied_client.exited().is_none(), "another client was served");
-}
-
-/// The page's command for an ACL.
-fn allow_step() -> String {
-    let page = std::fs::read_to_string(repository::root().join("docs/start/install.md")).expect("the guide");
-    let mut lines = page.lines().map(str::trim);
-    let step = lines.find(|line| line.starts_with("guideway expose postgres --allow"));
-    step.expect("the guide has the step").to_owned()
 }
 
 /// The address's owner in a status table that has no failing condition.

@@ -5,9 +5,12 @@
 mod ipvs;
 
 use std::cell::RefCell;
+use std::net::IpAddr;
+use std::time::Duration;
 
 use crate::forwarding::bans::wait_for_refusal;
 use crate::forwarding::diagnosis::assert_diagnosed;
+use crate::forwarding::firewalls::clients::{Visit, add_client};
 use crate::forwarding::floods::{COOKIES, STATELESS, assert_has_options, paced_flood};
 use guideway_chaos_tests::boxes::Boxes;
 use guideway_chaos_tests::guest::{Guest, Machine};
@@ -210,6 +213,14 @@ fn auto_survives(kernel: &'static str) {
     let forwarded = ["TCP", "UDP"].map(|protocol| Route::served(&site, protocol, Mode::Nat));
     site.lab.join_guest(machine, "virtio_net", Wiring::Plain);
     site.wait_for_members();
+    let denied = add_client(&site, 90);
+    let rules = format!(
+        "add table inet strict; add chain inet strict input {{ type filter hook input priority 0; }}; \
+         add rule inet strict input ct state invalid drop; add rule inet strict input ip saddr {} drop; \
+         add rule inet strict input ip6 saddr {} meta l4proto {{ tcp, udp }} drop",
+        denied[0], denied[1]
+    );
+    site.lab.must(GUEST, &format!("nft '{rules}'"));
     site.gather_on(GUEST);
     let mut lab = GuestSite {
         proxied: Vec::new(),
@@ -217,7 +228,36 @@ fn auto_survives(kernel: &'static str) {
         site,
     };
     lab.assert_serves();
+    assert_keeps_to_the_firewall(&lab, denied);
     lab.assert_survives_power_cut();
+}
+
+/// With fragments, after `flush ruleset`, and with SYN cookies.
+fn assert_keeps_to_the_firewall(lab: &GuestSite, denied: [IpAddr; 2]) {
+    let (site, routes) = (&lab.site, &lab.forwarded);
+    let reload = "saved=$(nft list ruleset); printf 'flush ruleset\\n%s\\n' \"$saved\" | nft -f -";
+    site.lab.must(GUEST, reload);
+    for client in site.host(OUTSIDE) {
+        let mut fragmented = Visit::new(&routes[1], client);
+        fragmented.bytes = 4000;
+        fragmented.assert_served();
+    }
+    let assert_refused = || {
+        for visit in Visit::all(routes, &denied) {
+            assert!(!visit.is_served_within(Duration::from_secs(1)), "{visit:?} is served");
+        }
+    };
+    assert_refused();
+
+    // An unpaced flood takes all of the emulated CPU.
+    let open = RefCell::new(routes[0].connect(IPV4));
+    let renew = paced_flood(site, &routes[..1], 1.0, move || open.borrow_mut().assert_echoes(1));
+    for family in FAMILIES {
+        renew();
+        routes[0].connect(family).assert_echoes(BULK.bytes);
+    }
+    site.wait_sample(&[GUEST], COOKIES, &[("result", "accepted")], 2.0);
+    assert_refused();
 }
 
 #[test]

@@ -156,18 +156,21 @@ pub(crate) fn survival_waits_for_the_nodes_and_names_a_proxied_family(site: &Sit
     route.connect(IPV4).assert_echoes(100);
 }
 
+/// The firewall applies to a route in mode Auto, so only the mode NAT is open to everybody.
 pub(crate) fn forwarded_route_without_an_acl_is_named(site: &mut Site) {
-    let [forwarded, proxied] = forwarded_and_proxied(site);
-    let status = site.wait_for_status(
+    let _others = forwarded_and_proxied(site);
+    let mut forwarded = Route::new(site, "TCP", Mode::Nat);
+    forwarded.inherits_mode = false;
+    forwarded.serve(site);
+    site.wait_for_status(
         &format!("Open to every client: TCPRoute default/{}.", forwarded.name),
         true,
     );
-    assert!(!status.contains(&format!("{}. Forwarded", proxied.name)), "{status}");
     let (port, endpoint) = (site.ports(), SocketAddr::new(site.lab.v4(ENDPOINTS[0]), forwarded.port));
     let exposed = site.lab.guideway(
         1,
         &format!(
-            "expose open --port {port} --to {endpoint} --address {} 2>&1",
+            "expose open --port {port} --to {endpoint} --address {} --forwarding NAT 2>&1",
             site.addresses[IPV4]
         ),
     );

@@ -230,11 +230,26 @@ fn switches_and_shared_hosts() {
 }
 
 #[test]
-fn nftables_and_ufw() {
+fn firewall_rules() {
     Scenario::on(Site::start_auto(Topology::Layer2, &Setup::unit(), &Site::layout()))
-        .run(forwarding::firewalls::nftables)
-        .run(forwarding::firewalls::listener_without_a_proxy_refuses_its_clients)
-        .run(forwarding::firewalls::ufw)
+        .run(forwarding::firewalls::each_change_of_the_rules_applies_at_once)
+        .run(forwarding::firewalls::rules_see_only_the_clients_own_packets)
+        .run(forwarding::firewalls::fragmented_first_datagram_keeps_to_the_firewall)
+        .run(forwarding::firewalls::listeners_without_a_proxy_keep_to_the_firewall)
+        .run(forwarding::firewalls::firewall_that_drops_all_clients_is_named)
+        .run(forwarding::firewalls::clients_of_synproxy_are_served)
+        .run(forwarding::firewalls::firewall_that_drops_output_to_loopback_makes_auto_proxy)
+        .run(forwarding::firewalls::syn_cookies_keep_to_the_firewall)
+        .run(forwarding::firewalls::restricted_service_is_forwarded_and_survives_its_node)
+        .finish();
+}
+
+#[test]
+fn nftables_iptables_and_ufw() {
+    Scenario::on(Site::start_auto(Topology::Layer2, &Setup::unit(), &Site::layout()))
+        .run(forwarding::firewalls::comparison::with_nftables)
+        .run(forwarding::firewalls::comparison::with_iptables)
+        .run(forwarding::firewalls::comparison::with_ufw)
         .finish();
 }
 
@@ -245,7 +260,7 @@ fn firewalld() {
         ..Site::layout()
     };
     Scenario::on(Site::start_auto(Topology::Layer2, &Setup::Plain, &layout))
-        .run(forwarding::firewalls::firewalld)
+        .run(forwarding::firewalls::comparison::with_firewalld)
         .run(forwarding::firewalls::preserved_client_address_keeps_to_the_firewall)
         .finish();
 }

@@ -27,6 +27,8 @@ INLINE int forward_known(struct __sk_buff *skb, struct scratch *s, const struct 
 	if (direction == FROM_CLIENT && (p->tcp_flags == TCP_SYN || (is_udp && flags & (REFUSED | CLOSED) && p->kind <= FIRST_FRAGMENT))) {
 		s->old_slot = slot;
 		return CONTINUE_WITH(OPEN_FLOW);
+	} else if (direction == FROM_CLIENT && is_udp && flags & CLOSED && awaits_firewall()) {
+		return wait_for_flow(skb);
 	} else if (flags & ABORTED && !(p->tcp_flags & TCP_RST)) {
 		if (p->tcp_flags & TCP_ACK)
 			report(skb, EVENT_ABORTED, slot);
@@ -54,7 +56,7 @@ GLOBAL int forward_unknown(struct __sk_buff *skb)
 		return TC_ACT_SHOT;
 	}
 	struct floating *address = map_lookup(&addresses, &p->tuple.destination);
-	if (!address || is_firewall_probe(&p->tuple.source))
+	if (!address)
 		return TC_ACT_UNSPEC;
 	if (skb->ifindex != address->ifindex && is_from_guest(skb))
 		return has_connection(skb) ? deliver(skb, address->flags) : TC_ACT_UNSPEC;
@@ -78,6 +80,8 @@ GLOBAL int forward_unknown(struct __sk_buff *skb)
 	int is_opening = is_tcp ? p->tcp_flags == TCP_SYN : p->kind <= FIRST_FRAGMENT;
 	if (is_forwarded && !is_tcp && is_proxied_flow(s))
 		return TC_ACT_UNSPEC;
+	if (is_forwarded && is_opening && s->requeued & ADMITTED)
+		return CONTINUE_WITH(OPEN_FLOW);
 	if (is_forwarded && is_opening && is_tcp && s->listener.mode == MODE_NAT && c->flags & HAS_COOKIES && is_due_cookie(skb))
 		return send_cookie(skb);
 	/* The proxy has answered this SYN before the listener's mode changed, and the client must not get two SYN-ACKs. */
@@ -85,12 +89,16 @@ GLOBAL int forward_unknown(struct __sk_buff *skb)
 		return deliver(skb, address->flags);
 	if (is_forwarded && is_opening)
 		return CONTINUE_WITH(OPEN_FLOW);
+	if (is_forwarded && !is_tcp && awaits_firewall())
+		return wait_for_flow(skb);
 	if (!is_tcp)
 		return is_forwarded ? forward_stray(skb) : address->flags & HANDS_OVER ? follow_proxied_datagram(skb) : TC_ACT_UNSPEC;
 	if (is_forwarded && has_valid_cookie(skb) && !has_connection(skb))
 		return restore_syn(skb) ? drop(MALFORMED) : CONTINUE_WITH(OPEN_FLOW);
 	if (is_opening)
 		return deliver_syn(skb, address->flags);
+	if (is_forwarded && s->listener.flags & BEHIND_FIREWALL && was_withheld())
+		return deliver(skb, address->flags);
 	volatile u64 may_pass_on = address->candidates && p->ttl > 1;
 	if (address->flags & HAS_LOST)
 		report_stray(skb, may_pass_on);
@@ -127,7 +135,11 @@ INLINE int dispatch(struct __sk_buff *skb, struct scratch *s, const struct confi
 	}
 	s->cookie_flags = 0;
 	s->old_slot = NONE;
+	if (s->requeued & ADMITTED && resume_admitted(skb))
+		return drop(MALFORMED);
 	const struct flow *f = lookup(c, s, &p->tuple);
+	if (s->requeued & IS_SURROGATE)
+		return open_for_surrogate(f ? s->slot >> 1 : NONE);
 	if (!f) {
 		int action = accept_from_peer(skb);
 		if (action != TC_ACT_UNSPEC)
@@ -152,16 +164,18 @@ INLINE int dispatch(struct __sk_buff *skb, struct scratch *s, const struct confi
 	return forward_known(skb, s, f);
 }
 
-INLINE int classify(struct __sk_buff *skb, const struct config *c, u32 is_looped)
+INLINE int classify(struct __sk_buff *skb, const struct config *c, u32 requeued)
 {
 	SCRATCH(PACKET, TC_ACT_UNSPEC);
-	if (coarse_now_ns() > c->lease_until + ABANDONED_NS)
+	s->requeued = requeued;
+	/* On its way to the firewall, a packet from a bridge's port arrives on the bridge too. */
+	if (has_priority(skb, TO_FIREWALL) || coarse_now_ns() > c->lease_until + ABANDONED_NS)
 		return TC_ACT_UNSPEC;
 	int parsed = parse(skb, s);
 	if (parsed != GOOD)
 		return parsed == BAD && is_ours(&s->packet) ? drop(MALFORMED) : TC_ACT_UNSPEC;
 	int action = dispatch(skb, s, c);
-	return action == TC_ACT_UNSPEC && (is_looped || is_local_martian(skb)) ? redirect_to_host(skb) : action;
+	return action == TC_ACT_UNSPEC && (s->requeued & WAS_LOOPED || is_local_martian(skb)) ? redirect_to_host(skb) : action;
 }
 
 /* The last step of the ingress program, in whichever stage. */
@@ -177,9 +191,15 @@ INLINE int finish(struct __sk_buff *skb, int action)
 
 SECTION("classifier") int forward(struct __sk_buff *skb)
 {
-	volatile u64 is_looped = skb->mark == MARK_LOOPED;
-	if (is_looped) {
+	volatile u64 requeued = 0;
+	if (skb->mark == MARK_LOOPED) {
+		requeued = WAS_LOOPED;
 		skb->mark = 0;
+	} else if ((skb->mark & ~0xff) == MARK_REQUEUED) {
+		requeued = skb->mark & 0xff;
+		skb->mark = 0;
+		/* It may have loopback's MAC addresses. */
+		change_type(skb, PACKET_HOST);
 	} else if (skb->mark == MARK_RETRANSMITTED) {
 		/* It has no MAC addresses, and may go on to the proxy. */
 		skb->mark = 0;
@@ -200,10 +220,10 @@ SECTION("classifier") int forward(struct __sk_buff *skb)
 	int action = SLOW_PATH;
 	if (c->trace_until)
 		begin_trace(skb);
-	else
+	else if (!(requeued & ADMITTED))
 		action = skb->protocol == swap16(ETH_P_IP) ? fast_path_ipv4(skb) : fast_path_ipv6(skb);
 	if (action == SLOW_PATH)
-		action = classify(skb, c, is_looped);
+		action = classify(skb, c, requeued);
 	if (action > CONTINUE_WITH(0))
 		return finish(skb, action);
 	tail_call(skb, &stages, CONTINUE_WITH(0) - action);
@@ -234,6 +254,10 @@ SECTION("classifier") int split_reply(struct __sk_buff *skb)
 /* Any packet on loopback that `transmit` does not have to send. */
 INLINE int pass_loopback(struct __sk_buff *skb)
 {
+	if (has_priority(skb, FROM_FIREWALL)) {
+		count_copy(skb);
+		return parse_looped(skb) == GOOD ? requeue_copy(skb) : drop(MALFORMED);
+	}
 	/* The program has sent it to the host, and the scratch area may be in use. */
 	if (skb->mark == MARK_LOCAL) {
 		skb->mark = 0;
@@ -269,7 +293,7 @@ SECTION("classifier") int transmit(struct __sk_buff *skb)
 SECTION("classifier") int egress(struct __sk_buff *skb)
 {
 	omit_requested_options(skb);
-	return answers_firewall_probe(skb) ? TC_ACT_SHOT : TC_ACT_UNSPEC;
+	return TC_ACT_UNSPEC;
 }
 
 /* Sends a packet that user space has built. Its last bytes are the next hop. */
@@ -299,7 +323,7 @@ SECTION("classifier") int probe(struct __sk_buff *skb)
 	return receive(skb, MARK_PROBE);
 }
 
-/* Receives a SYN that user space repeats for a client that was answered with a cookie, or that was held; or a probe of the firewall. */
+/* Receives a SYN that user space repeats for a client that was answered with a cookie, or that was held. */
 SECTION("classifier") int retransmit(struct __sk_buff *skb)
 {
 	return receive(skb, MARK_RETRANSMITTED);

@@ -48,7 +48,7 @@ enum { MAP_RINGBUF = 27 };
 enum { BPF_F_NO_PREALLOC = 1, BPF_F_MMAPABLE = 1 << 10, BPF_F_INNER_MAP = 1 << 12 };
 enum { BPF_ANY = 0, BPF_NOEXIST = 1, BPF_F_INGRESS = 1, BPF_RB_NO_WAKEUP = 1 };
 enum { BPF_F_PSEUDO_HDR = 1 << 4, BPF_F_MARK_MANGLED_0 = 1 << 5 };
-enum { BPF_ADJ_ROOM_MAC = 1, BPF_F_ADJ_ROOM_FIXED_GSO = 1, BPF_F_ADJ_ROOM_ENCAP_L3_IPV4 = 1 << 1, BPF_F_ADJ_ROOM_ENCAP_L3_IPV6 = 1 << 2 };
+enum { BPF_ADJ_ROOM_NET = 0, BPF_ADJ_ROOM_MAC = 1, BPF_F_ADJ_ROOM_FIXED_GSO = 1, BPF_F_ADJ_ROOM_ENCAP_L3_IPV4 = 1 << 1, BPF_F_ADJ_ROOM_ENCAP_L3_IPV6 = 1 << 2 };
 enum { BPF_F_CURRENT_NETNS = -1, PACKET_HOST = 0, AF_INET = 2, AF_INET6 = 10, LOOPBACK = 1 };
 enum { BPF_TCP_ESTABLISHED = 1, BPF_TCP_TIME_WAIT = 6, BPF_TCP_LISTEN = 10, BPF_TCP_NEW_SYN_RECV = 12 };
 enum { ETH_HLEN = 14, ETH_P_IP = 0x0800, ETH_P_IPV6 = 0x86dd, VLAN_ID_MASK = 0xfff };
@@ -72,6 +72,7 @@ HELPER(26, long, load_bytes, const struct __sk_buff *skb, u32 offset, void *to, 
 HELPER(28, s64, csum_diff, const void *from, u32 from_size, const void *to, u32 to_size, u32 seed);
 HELPER(32, long, change_type, struct __sk_buff *skb, u32 type);
 HELPER(38, long, change_tail, struct __sk_buff *skb, u32 length, u64 flags);
+HELPER(40, s64, csum_update, struct __sk_buff *skb, u32 sum);
 HELPER(50, long, adjust_room, struct __sk_buff *skb, s32 bytes, u32 mode, u64 flags);
 HELPER(85, struct bpf_sock *, sk_lookup_udp, struct __sk_buff *skb, void *tuple, u32 size, u64 netns, u64 flags);
 HELPER(86, long, sk_release, void *socket);

@@ -99,6 +99,7 @@ struct port_span {
 
 enum listener_flag { SAME_PORT = 1, DROP_REFUSED = 2, HAS_PINS = 4, HAS_PROXIED = 8, ANY_PORT = 16, UNBOUND = 32, PRESERVES_CLIENT = 64 };
 enum { HAS_ACTIVE_CHECK = 128, KERNEL_ONLY = 256, WAITS_AT_LIMIT = 1024, HAS_CLIENT_EJECTIONS = 2048, EVICTS_FLOWS = 512 };
+enum { BEHIND_FIREWALL = 1 << 16 };
 /* Shifted left by `enum scope_kind`. */
 enum { EVICTS_AT_LIMIT = 4096 };
 enum algorithm { MAGLEV, ROUND_ROBIN, LEAST_CONNECTIONS };
@@ -319,6 +320,8 @@ struct scratch {
 	u32 cookie, cookie_flags, window, is_quiet, is_unreplicated, is_diverted, leaves_server;
 	/* The input of a stage: the slot of the flow that a first packet has met or NONE, and the MTU that a reply must fit. */
 	u32 old_slot, mtu;
+	/* What the program has done with the packet before (firewall.h). */
+	u32 requeued;
 	u64 hash, index_key, best_count, tick, now, reclaimable_since;
 	u32 slot, low, high, row, first, best, best_weight, full, is_retry, zero, difference, array_key, reclaimable;
 	union address failed, looped;

@@ -1,6 +1,7 @@
 /* Creates flows: the first SYN or datagram, and redispatch when the endpoint does not answer. */
 #pragma once
 #include "admission.h"
+#include "firewall.h"
 #include "floods.h"
 #include "handover.h"
 #include "relay.h"
@@ -227,6 +228,8 @@ INLINE int reopen(struct __sk_buff *skb, struct scratch *s, u32 slot)
 /* Handles a first packet, in place of or for the flow in `scratch.old_slot`. Returns a tc action. */
 INLINE int open_or_reopen(struct __sk_buff *skb, struct scratch *s)
 {
+	if (needs_firewall())
+		return send_to_firewall(skb);
 	int slot = (int)s->old_slot == NONE ? create(skb, NONE, 1) : reopen(skb, s, s->old_slot);
 	if (slot == -CHALLENGE_ACKS)
 		return send_challenge_ack(skb, s->old_slot);
@@ -234,7 +237,9 @@ INLINE int open_or_reopen(struct __sk_buff *skb, struct scratch *s)
 		unlink_flow(PACKET, s->old_slot);
 		return TC_ACT_UNSPEC;
 	}
-	return slot < 0 ? refuse(skb, -slot) : track_and_send(skb, slot, FROM_CLIENT);
+	if (slot < 0)
+		return refuse(skb, -slot);
+	return s->requeued & IS_SURROGATE ? drop(FRAGMENTS_HELD) : track_and_send(skb, slot, FROM_CLIENT);
 }
 
 /* A client retransmits its SYN after whole seconds, and the flow's time is coarse. */

@@ -1,5 +1,5 @@
 /* The program's part in connections that the proxy serves: it holds their SYNs while mode Auto is undecided, samples them to find a
- * firewall, and reports the segments that a lost node has left behind. */
+ * firewall (as firewall.h does with the first packets of flows), and reports the segments that a lost node has left behind. */
 #pragma once
 #include "second_chance.h"
 

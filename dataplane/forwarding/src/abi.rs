@@ -446,6 +446,10 @@ pub(crate) const QUIC_HEADER_BYTES: usize = 24;
 pub(crate) const RECENT_CLIENTS: u32 = 1 << 16;
 pub(crate) const MARK_LOCAL: u32 = 0x6777_0003;
 pub(crate) const MARK_TRANSPARENT: u32 = 0x6777_0020;
+/// The `skb->priority` of a first packet on its way to the host's firewall, and of its copy. The low bits are one of [`PACKET_FORMS`] values.
+pub(crate) const TO_FIREWALL: u32 = 0x6777_0100;
+pub(crate) const FROM_FIREWALL: u32 = 0x6777_0200;
+pub(crate) const PACKET_FORMS: u32 = 4;
 pub(crate) const FIRST_PORT: u32 = 1024;
 /// [`Record::magic`]
 pub(crate) const RECORD_MAGIC: u32 = 0x314d_5747;
@@ -563,6 +567,8 @@ pub(crate) mod listener_flag {
     pub(crate) const HAS_ACTIVE_CHECK: u32 = 128;
     /// A service of the host has the port on the wildcard address, so the program takes the packets of local clients too.
     pub(crate) const KERNEL_ONLY: u32 = 256;
+    /// Its first packets pass the host's firewall.
+    pub(crate) const BEHIND_FIREWALL: u32 = 1 << 16;
     /// The listener's limit is an accept limit: a SYN beyond it is dropped, and the client repeats it.
     pub(crate) const WAITS_AT_LIMIT: u32 = 1024;
     /// Its idle UDP flows give way to new ones when the NAT ports run out, and at the limits that allow it.

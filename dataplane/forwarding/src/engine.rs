@@ -7,6 +7,7 @@ mod bypass;
 mod endpoint_probes;
 mod events;
 mod findings;
+mod firewall;
 mod floods;
 mod flow_table;
 mod guests;
@@ -57,6 +58,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use self::auto::AutoModes;
 use self::endpoint_probes::EndpointProbes;
+use self::firewall::Firewall;
 use self::floods::Floods;
 use self::flow_table::{FlowTable, import_new};
 pub(crate) use self::flow_table::{Handovers, Readmit, Sweep};
@@ -116,6 +118,7 @@ pub(crate) struct Inputs {
     /// Counts a session that the proxy of another node or process has admitted.
     pub(crate) readmit: Option<Readmit>,
     auto: AutoModes,
+    firewall: Firewall,
     pub(crate) connections: SharedList,
     tickles: Tickles,
     /// The port of each peer's transport.
@@ -202,6 +205,7 @@ impl Engine {
                 has_source_pool: [false; 2],
                 readmit: None,
                 auto: AutoModes::default(),
+                firewall: Firewall::default(),
                 connections: SharedList::new(random()),
                 tickles: Tickles::default(),
                 peer_ports: BTreeMap::new(),
@@ -301,6 +305,9 @@ impl Engine {
 
     /// Loads the program if that is needed, and writes its maps. After a failure to load, only `may_retry` tries again.
     pub(crate) fn reconcile(&mut self, may_retry: bool) {
+        if self.is_stale {
+            self.inputs.update_firewall();
+        }
         if let Some(slots) = self
             .wanted_slots()
             .filter(|_| self.needs_load() && (may_retry || self.error.is_none()))
@@ -342,12 +349,6 @@ impl Engine {
         running.endpoint_probes.expect_changes();
         if !self.is_standing_by {
             (running.endpoint_probes).probe_from_sources(&mut running.program, &self.inputs);
-            (running.firewall).probe(&mut running.program, &running.attachments, &self.inputs);
-            // An open firewall answers at once, and a listener without a proxy refuses its clients until then.
-            if running.firewall.take_news() {
-                self.update_auto();
-                self.reconcile(false);
-            }
         }
     }
 
@@ -357,6 +358,7 @@ impl Engine {
         if self.running.is_some() {
             self.inputs.peers.values_mut().for_each(Peer::start_over);
         }
+        self.inputs.firewall.restart_counts();
         if let Some(key) = self.inherited_key.take() {
             running.program.inherit_keys(&self.inputs, key)?;
         }
@@ -413,6 +415,7 @@ impl Engine {
         if let Some(running) = self.running.as_mut().filter(|_| !self.is_standing_by) {
             self.is_stale |= running.peer_probes.probe_peers(&mut running.program, &self.inputs);
             self.is_stale |= self.inputs.update_liveness(&mut running.program) | self.inputs.update_tickles();
+            self.is_stale |= self.inputs.firewall.check(&running.program.kernel);
         }
         self.reconcile(false);
         self.update_connection_list();
@@ -430,7 +433,6 @@ impl Engine {
             running.flows.follow_idle_closes(&mut running.program);
             running.flows.orphans.probe(&mut running.program, &self.inputs);
             running.probes.probe(&mut running.program, &self.inputs);
-            (running.firewall).probe(&mut running.program, &running.attachments, &self.inputs);
             running
                 .endpoint_probes
                 .probe_from_sources(&mut running.program, &self.inputs);
@@ -498,5 +500,6 @@ impl Engine {
                 tracing::warn!(%error, "failed to remove the tc filters and routing rules");
             }
         }
+        self.inputs.firewall = Firewall::default();
     }
 }

@@ -2,7 +2,6 @@
 
 mod delivery;
 mod offload;
-pub(crate) mod probe_route;
 mod transparent;
 
 use std::cmp::Reverse;

@@ -198,6 +198,7 @@ pub(crate) struct Kernel {
     pub(crate) tables: TableArray,
     state: Array<MapData, abi::State>,
     counters: PerCpuArray<MapData, u64>,
+    admitted_packets: PerCpuArray<MapData, u64>,
     /// The kernel empties the map when its last descriptor is closed.
     _stages: ProgramArray<MapData>,
 }
@@ -254,6 +255,7 @@ impl Kernel {
             tables: TableArray::new(take("tables")?).ok_or(LoadError::Missing("tables"))?,
             state: take(".data.state")?.try_into()?,
             counters: take("counters")?.try_into()?,
+            admitted_packets: take("admitted_packets")?.try_into()?,
             _stages: stages,
             object,
         })
@@ -279,6 +281,12 @@ impl Kernel {
 
     pub(crate) fn counter(&self, counter: Counter) -> u64 {
         let values = self.counters.get(&(counter as u32), 0);
+        values.map_or(0, |values| values.iter().sum())
+    }
+
+    /// The number of first packets of an address family that have come back from the host's firewall.
+    pub(crate) fn admitted_packets(&self, is_ipv6: bool) -> u64 {
+        let values = self.admitted_packets.get(&u32::from(is_ipv6), 0);
         values.map_or(0, |values| values.iter().sum())
     }
 

@@ -49,7 +49,7 @@ guideway_metrics::declare! {
     PACKETS_SPLIT: Counter("guideway_forwarding_packets_split_total", Count, []) =
         "NAT replies that the node split into smaller segments or fragments for their client's path MTU";
     FRAGMENTS_HELD: Counter("guideway_forwarding_fragments_held_total", Count, []) =
-        "Fragments that arrived before their first, and waited for it";
+        "Times that a fragment waited for its first, or for the node's firewall to admit its flow";
     NAT_PORTS_RECLAIMED: Counter("guideway_forwarding_nat_ports_reclaimed_total", Count, []) =
         "Closed flows that were removed early, because a new flow needed their NAT source port";
     PROXIED_CONNECTIONS: Gauge("guideway_forwarding_proxied_connections", Count, ["state"]) =

@@ -8,7 +8,7 @@ use guideway_netlink::Netlink;
 use crate::host;
 use crate::kernel::detach_all;
 
-/// Removes the tc filters, TCX programs, qdiscs, routing rules, routes, neighbour entries and anchor addresses of every Guideway process in
+/// Removes the tc filters, TCX programs, qdiscs, routing rules, routes and anchor addresses of every Guideway process in
 /// this network namespace.
 ///
 /// # Errors
@@ -18,7 +18,6 @@ pub fn restore_host() -> io::Result<()> {
     let interfaces = Vec::from_iter(netlink.links()?.iter().map(|link| link.index));
     let mut results = Vec::from_iter(interfaces.iter().map(|index| detach_all(&netlink, *index)));
     results.push(host::remove_routing(&netlink));
-    host::probe_route::remove_neighbours(&netlink, &interfaces);
     results.push(netlink.remove_anchors());
     results.into_iter().collect()
 }

@@ -20,7 +20,9 @@ pub(crate) fn steps(event: &TraceEvent) -> Vec<Step> {
         trace::TC_ACT_SHOT => Some(Step::Dropped(drop_reason(event).to_owned())),
         trace::TC_ACT_UNSPEC => Some(Step::Passed),
         _ if event.has_counted(Counter::CookiesSent) => Some(Step::CookieSent),
-        _ if event.has_counted(Counter::ChallengeAcks) => Some(Step::Dropped(drop_reason(event).to_owned())),
+        _ if event.has_counted(Counter::ChallengeAcks) || event.has_counted(Counter::FragmentsHeld) => {
+            Some(Step::Dropped(drop_reason(event).to_owned()))
+        }
         _ if event.has_counted(Counter::SecondChances) => Some(Step::SecondChance),
         _ if event.has_counted(Counter::Stateless) => Some(Step::Stateless),
         _ => progress.is_none().then_some(Step::Forwarded),

@@ -73,7 +73,7 @@ pub struct Options<'a> {
     pub pool: Option<&'a str>,
     /// A keepalived configuration to import together with the file.
     pub keepalived: Option<File<'a>>,
-    /// The ACL of keepalived's virtual servers, in place of the firewall that IPVS was behind.
+    /// The ACL of keepalived's virtual servers, which DirectReturn needs in place of the firewall that IPVS was behind.
     pub acl: Option<Authorization>,
     /// Whether the routes without a forwarding mode get Auto.
     pub uses_auto: bool,

@@ -113,8 +113,7 @@ pub const BANS_OF_SERVICES: u32 = 11;
 /// checks log in. A new endpoint's first result is recorded.
 pub const SAFE_CHECKS: u32 = 11;
 
-/// From this level on, mode Auto forwards a route without an ACL only through an open firewall, and the DNS names of an editor lead to no
-/// loopback address.
+/// From this level on, the DNS names of an editor lead to no loopback address, and a blocked port does not hide why a route is proxied.
 pub const CLOSED_BY_DEFAULT: u32 = 11;
 
 /// From this level on, a pending `SurvivesNodeLoss` says what the node waits for.
@@ -131,3 +130,6 @@ pub const INDEPENDENT_USERS: u32 = 11;
 
 /// Messages name commands and flags in words that suit the command line, REST and the dashboard alike.
 pub const COMMANDS_IN_MESSAGES: u32 = 11;
+
+/// From this level on, the nodes' firewalls also apply to a listener in mode Auto that has an ACL.
+pub const FIREWALL_BESIDE_ACL: u32 = 12;

@@ -75,7 +75,7 @@ pub(super) struct ExposeArgs {
     /// autoAssign, which is shared with other services if none is free; or else the nodes' own
     #[arg(long = "address", value_name = "ADDRESS", value_parser = NonEmptyStringValueParser::new())]
     addresses: Vec<String>,
-    /// Address or CIDR of the clients to admit, or any; repeatable. It is an ACL, which lets mode Auto bypass the nodes' firewalls.
+    /// Address or CIDR of the clients to admit, or any; repeatable. It is an ACL, which applies beside the nodes' firewalls.
     /// Default: the clients that those admit
     #[arg(long, value_name = "CIDR", value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
     allow: Vec<String>,

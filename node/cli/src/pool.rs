@@ -33,7 +33,7 @@ pub(super) enum Task {
         /// Name of the IPAddressPool
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         name: String,
-        /// With Auto, connections survive the loss of a node where they can; forwarded packets bypass the nodes' firewalls
+        /// With Auto, connections survive the loss of a node where they can
         #[arg(long, value_name = "MODE", value_parser = ["Auto", "Proxy"], required_unless_present = "api_address")]
         forwarding: Option<String>,
         /// One of the addresses, on which the nodes also serve the API and the dashboard
@@ -79,7 +79,7 @@ pub(super) struct CreateArgs {
     /// How traffic for the addresses reaches the nodes
     #[arg(long, value_name = "METHOD", default_value = "Layer2", value_parser = ["Layer2", "BGP", "Hook", "None"])]
     announce: String,
-    /// Forwarding mode of routes that set none. With Auto, forwarded packets bypass the nodes' firewalls
+    /// Forwarding mode of routes that set none
     #[arg(long, value_name = "MODE", default_value = "Auto", value_parser = ["Auto", "Proxy"])]
     forwarding: String,
     /// One of the addresses, on which the nodes also serve the API and the dashboard

@@ -2,10 +2,8 @@
 //!
 //! A listener gets NAT once its endpoints have answered probes from the NAT source address. Until that is decided, new connections wait
 //! (`auto/waiting.rs`). Only a holder of the address gets the answers. The other nodes follow its decision, and so keep it through a
-//! failover. A listener without an ACL also needs a firewall that admits any client (`auto/firewall.rs`).
+//! failover.
 
-mod firewall;
-mod verdict;
 mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +13,6 @@ use std::sync::Arc;
 use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::plan::Pool;
 
-pub(super) use self::firewall::{Firewall, Permission};
 pub(super) use self::waiting::{Wait, WaitingSyns};
 use super::endpoint_probes::{Evidence, keys};
 use super::listeners::path_problem;
@@ -106,11 +103,6 @@ impl Engine {
 
     /// Marks the maps as stale if a mode changes.
     fn follow_decisions(&mut self, mut nat: BTreeSet<AutoKey>) {
-        if let Some(running) = &mut self.running {
-            running
-                .firewall
-                .update(&mut running.program.routes, &self.inputs, self.is_standing_by);
-        }
         let decisions = self.auto_decisions().into_iter();
         let modes = Vec::from_iter(decisions.map(|(service, decision)| (service.auto_key(), decision.mode)));
         let (before, mut after) = (&self.inputs.auto, AutoModes::default());
@@ -129,16 +121,6 @@ impl Engine {
                 Mode::Undecided | Mode::Proxy => {}
             }
         }
-        for service in self.inputs.behind_firewall() {
-            let running = self.running.as_ref();
-            match running.map(|running| running.firewall.permission(&self.inputs, service)) {
-                // It has no proxy, and so no decision of its own.
-                Some(Permission::Granted) if !service.is_auto => drop(nat.insert(service.auto_key())),
-                // The firewall takes effect without waiting for the proxy's preparation.
-                Some(Permission::Pending | Permission::Denied(_)) => drop(nat.remove(&service.auto_key())),
-                Some(Permission::Granted) | None => {}
-            }
-        }
         self.is_stale |= before.nat != nat || !before.undecided.keys().eq(after.undecided.keys());
         if let Some(services) = self.inputs.services.as_mut().filter(|_| before.nat != nat) {
             services.set_auto_nat(&nat);
@@ -152,16 +134,7 @@ impl Engine {
         let auto = inputs.forwardable().filter(|(service, _)| service.is_auto);
         auto.map(|(service, pool)| {
             let mut decision = match &mut running {
-                Some(running) => {
-                    let permission = running.firewall.permission(inputs, service);
-                    decide(
-                        (&running.endpoint_probes, permission),
-                        &mut running.program,
-                        inputs,
-                        service,
-                        pool,
-                    )
-                }
+                Some(running) => decide(&running.endpoint_probes, &mut running.program, inputs, service, pool),
                 None => Decision {
                     reason: error.clone(),
                     ..Decision::new(Mode::Proxy, Basis::Own)
@@ -178,7 +151,7 @@ impl Engine {
 }
 
 fn decide(
-    (endpoint_probes, permission): (&EndpointProbes, Permission),
+    endpoint_probes: &EndpointProbes,
     program: &mut Program,
     inputs: &Inputs,
     service: &Service,
@@ -188,7 +161,7 @@ fn decide(
         return Decision::because(Mode::Proxy, obstacle);
     }
     // The proxy needs the same return path, so a probe of it decides nothing.
-    if service.preserves_client_address && permission == Permission::Granted {
+    if service.preserves_client_address {
         return Decision::new(Mode::Nat, Basis::Own);
     }
     let (key, address) = (service.auto_key(), service.address);
@@ -208,11 +181,6 @@ fn decide(
         return Decision::new(followed(is_nat, has_failed), Basis::Standby);
     }
     let has_failed = || inputs.auto.failed.contains(&key) || peers().any(|peer| peer.auto_failed.contains(&key));
-    match permission {
-        Permission::Denied(reason) => return Decision::because(Mode::Failed, reason),
-        Permission::Pending => return Decision::new(followed(false, has_failed()), Basis::Probing),
-        Permission::Granted => {}
-    }
     let lacks_source = |(endpoint, listener): (SocketAddr, Option<IpAddr>)| {
         listener.is_none() && program.sources.of(endpoint.ip()).is_empty()
     };
@@ -277,7 +245,8 @@ fn obstacle(routes: &mut Routes, inputs: &Inputs, service: &Service, pool: &Pool
             .map(|(endpoint, detail)| format!("endpoint {endpoint}: {detail}"))
     };
     inputs
-        .source_problem(service)
+        .firewall_problem(service)
+        .or_else(|| inputs.source_problem(service))
         .or_else(refusal)
         .or_else(|| same.into_iter().find_map(unreachable))
 }

@@ -54,10 +54,7 @@ impl Engine {
     pub(super) fn follow_probes(&mut self) {
         let began = now();
         let is_due = began >= self.next_decisions;
-        let has_news = (self.running.as_mut()).is_some_and(|running| {
-            running.firewall.receive(&mut running.program);
-            is_due && running.endpoint_probes.take_news() | running.firewall.take_news()
-        });
+        let has_news = is_due && (self.running.as_mut()).is_some_and(|running| running.endpoint_probes.take_news());
         if has_news || (is_due && self.inputs.auto.undecided.values().any(|wait| wait.is_over(began))) {
             self.update_auto();
             self.reconcile(false);

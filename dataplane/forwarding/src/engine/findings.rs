@@ -8,7 +8,7 @@ use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::plan::Pool;
 use guideway_plan::values::ForwardingMode;
 
-use super::auto::{Basis, Mode, Permission, blocked};
+use super::auto::{Basis, Mode, blocked};
 use super::endpoint_probes::{Evidence, MISSES, UNANSWERED_INTERVAL};
 use super::listeners::{endpoints, path_problem};
 use super::services::Service;
@@ -90,13 +90,10 @@ impl Engine {
             for (service, pool) in self.inputs.in_kernel() {
                 let refusal = self.inputs.refusal(service, pool).filter(|_| !service.is_auto);
                 let of_source = running.endpoint_probes.source_finding(&self.inputs, service, pool);
-                let of_firewall = match running.firewall.permission(&self.inputs, service) {
-                    Permission::Denied(reason) if !service.is_auto => {
-                        let detail = format!("the listener has no proxy, and refuses all clients: {reason}");
-                        Some(finding(Cause::ForwardingNotSupported, None, Some(detail)))
-                    }
-                    Permission::Granted | Permission::Pending | Permission::Denied(_) => None,
-                };
+                let of_firewall = (self.inputs.firewall_problem(service).filter(|_| !service.is_auto)).map(|problem| {
+                    let detail = format!("the listener has no proxy, and refuses all clients: {problem}");
+                    finding(Cause::ForwardingNotSupported, None, Some(detail))
+                });
                 running
                     .findings(service, pool)
                     .into_iter()

@@ -79,6 +79,12 @@ struct Share {
 }
 
 impl Floods {
+    pub(super) fn has_flows(&self, listener: u32) -> bool {
+        self.listeners
+            .get(&listener)
+            .is_some_and(|share| share.used[FOR_SLOTS] > 0)
+    }
+
     /// Brings the counts up to date with a flow.
     pub(super) fn count(&mut self, tracked: &mut Tracked, flow: &Flow, listener: impl FnOnce() -> Option<u32>) {
         if tracked.listener == SPARE

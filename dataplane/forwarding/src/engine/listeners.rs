@@ -353,6 +353,10 @@ fn listener_flags(inputs: &Inputs, service: &Service, pool: &Pool) -> u32 {
         ),
         (service.preserves_client_address, listener_flag::PRESERVES_CLIENT),
         (
+            inputs.is_behind_firewall(service) && !inputs.is_firewalled(service),
+            listener_flag::BEHIND_FIREWALL,
+        ),
+        (
             inputs.kernel_only.contains(&service.names.socket),
             listener_flag::KERNEL_ONLY,
         ),

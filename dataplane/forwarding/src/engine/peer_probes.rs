@@ -6,14 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use guideway_plan::NodeId;
 use siphasher::sip::SipHasher24;
 
 use super::{Inputs, Program, Routes, now, number};
 use crate::abi::{self, Hop};
-use crate::host::probe_route;
 use crate::lifetime::SECOND;
 use crate::packets;
 
@@ -229,6 +228,12 @@ impl PeerProbes {
     }
 }
 
+/// Addresses that are no node's and no client's: of the deprecated 6to4 relays (RFC 7526), and for benchmarks (RFC 5180).
+const FOREIGN_SOURCES: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::new(192, 88, 99, 119)),
+    IpAddr::V6(Ipv6Addr::new(0x2001, 2, 0, 0, 0, 0, 0, 0x6777)),
+];
+
 fn probe_frame(program: &Program, inputs: &Inputs, peer: IpAddr, (path, hop): (Path, Hop)) -> Option<Vec<u8>> {
     let mut record = abi::Record {
         magic: abi::RECORD_MAGIC,
@@ -238,7 +243,7 @@ fn probe_frame(program: &Program, inputs: &Inputs, peer: IpAddr, (path, hop): (P
     let (kind, source) = match path {
         Path::Records => (0, program.routes.source_toward(inputs, peer, hop)?),
         Path::Segment(_) => (1, program.routes.source_toward(inputs, peer, hop)?),
-        Path::ForeignSource(_) => (2, probe_route::source_for(peer)),
+        Path::ForeignSource(_) => (2, FOREIGN_SOURCES[usize::from(peer.is_ipv6())]),
     };
     record.mapping.initial = kind;
     let mut hasher = SipHasher24::new_with_keys(program.record_key[0], program.record_key[1]);

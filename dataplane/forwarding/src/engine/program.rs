@@ -150,7 +150,7 @@ impl Program {
     }
 
     /// Delivers a frame to the ingress of an interface.
-    pub(super) fn receive(&mut self, frame: &[u8], interface: u32) {
+    fn receive(&mut self, frame: &[u8], interface: u32) {
         if let Err(error) = self
             .kernel
             .run("retransmit", &[frame, &interface.to_ne_bytes()].concat())

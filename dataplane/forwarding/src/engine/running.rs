@@ -8,7 +8,7 @@ use guideway_plan::node::Protocol;
 use guideway_plan::plan::ClusterGuard;
 
 use super::addresses::Addresses;
-use super::auto::{Firewall, WaitingSyns};
+use super::auto::WaitingSyns;
 use super::bypass::BypassProbes;
 use super::endpoint_probes::EndpointProbes;
 use super::findings::Shortages;
@@ -43,7 +43,6 @@ pub(crate) struct Running {
     addresses: Addresses,
     pub(super) attachments: Attachments,
     pub(super) bypass: BypassProbes,
-    pub(super) firewall: Firewall,
     pub(super) probes: Probes,
     pub(super) peer_probes: PeerProbes,
     pub(crate) endpoint_probes: EndpointProbes,
@@ -71,7 +70,6 @@ impl Running {
             addresses: Addresses::default(),
             attachments: Attachments::default(),
             bypass: BypassProbes::default(),
-            firewall: Firewall::default(),
             probes: Probes::default(),
             peer_probes: PeerProbes::default(),
             endpoint_probes: EndpointProbes::default(),
@@ -104,17 +102,12 @@ impl Running {
         let Routes { netlink, host, .. } = &self.program.routes;
         self.program.local_delivery.set_addresses(netlink, inputs.local.clone());
         self.attachments.update(&mut self.program.kernel, netlink, host)?;
-        let probed = self.firewall.interfaces();
-        let mut used = (self.program.routes.used_interfaces().into_keys()).chain(probed.iter().copied());
+        let mut used = self.program.routes.used_interfaces().into_keys();
         used.try_for_each(|index| self.attachments.mark_used(&mut self.program.kernel, netlink, index))?;
         let mut handed_over = inputs.handed_over();
         let has_tcp = handed_over.any(|(service, _)| service.names.socket.protocol == Protocol::Tcp);
-        let probes_firewall = !probed.is_empty();
-        self.attachments.set_egress(
-            &mut self.program.kernel,
-            &self.program.routes.netlink,
-            has_tcp || probes_firewall,
-        );
+        self.attachments
+            .set_egress(&mut self.program.kernel, &self.program.routes.netlink, has_tcp);
         Ok(())
     }
 

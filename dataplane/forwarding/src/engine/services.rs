@@ -47,8 +47,8 @@ pub(crate) struct Service {
     pub(crate) mode: ForwardingMode,
     /// Whether it asks for Auto, and its settings allow NAT.
     pub(super) is_auto: bool,
-    /// Whether it asks for Auto and has no ACL, so that forwarding needs a firewall that admits any client.
-    pub(super) follows_firewall: bool,
+    /// Whether it asks for Auto, even if it is always forwarded because it has no proxy.
+    pub(super) asks_for_auto: bool,
     /// Whether the proxy accepts its connections, and hands them over.
     pub(super) starts_in_proxy: bool,
     /// Whether NAT keeps the client as the source, and so needs no source address.
@@ -171,7 +171,7 @@ impl Service {
                 mode
             },
             is_auto: mode == ForwardingMode::Auto,
-            follows_firewall: asks_for_auto && !starts_in_proxy && attachment.settings.guard.sources.is_none(),
+            asks_for_auto,
             starts_in_proxy,
             preserves_client_address: attachment.route.is_some_and(support::preserves_client_address),
         })
@@ -227,10 +227,6 @@ impl Services {
     /// The filter for successive calls of [`Services::of`].
     pub(crate) fn filter() -> PlanFilter {
         PlanFilter::new(is_indexed)
-    }
-
-    pub(super) fn probe_datagram(&self) -> Vec<u8> {
-        guideway_plan::port_probe::datagram(self.plan.seed)
     }
 
     /// The prepared generation, or the active one while none is prepared.

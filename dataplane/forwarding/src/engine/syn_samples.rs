@@ -1,12 +1,15 @@
-//! Finds the proxied TCP listeners whose clients the host's firewall drops, from the SYNs that the program samples (`bpf/proxied.h`).
+//! Finds the listeners whose clients the host's firewall drops, from the first packets that the program samples: the SYNs for the proxy
+//! (`bpf/proxied.h`), and the SYNs and datagrams that would open a flow in mode Auto (`bpf/firewall.h`).
 //!
 //! A firewall may be meant to admit only some clients. So a listener that has had clients is named only if one of those is dropped.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 
+use guideway_plan::node::Protocol;
+
 use super::{Engine, Inputs, now};
-use crate::abi;
+use crate::abi::{self, Key, listener_flag};
 use crate::lifetime::SECOND;
 
 /// So many samples in a row, over so long, must be unanswered.
@@ -18,8 +21,18 @@ const MEMORY: i64 = 30 * SECOND;
 const CLIENTS: usize = 8;
 const MAX_LISTENERS: usize = 16_384;
 
+/// A listener whose samples are unanswered.
+pub(crate) struct UnansweredListener {
+    pub(crate) address: SocketAddr,
+    pub(crate) protocol: Protocol,
+    /// One of the clients.
+    pub(crate) client: IpAddr,
+    /// Whether the program has waited for its packets, which then only the firewall can have kept.
+    pub(crate) is_forwarded: bool,
+}
+
 #[derive(Default)]
-pub(super) struct SynSamples(BTreeMap<SocketAddr, Samples>);
+pub(super) struct SynSamples(BTreeMap<(SocketAddr, Protocol), Samples>);
 
 #[derive(Default)]
 struct Samples {
@@ -67,12 +80,13 @@ impl Samples {
 impl SynSamples {
     pub(super) fn note(&mut self, inputs: &Inputs, event: &abi::Event) {
         let (client, listener) = (event.tuple.source().ip(), event.tuple.destination());
-        let is_full = self.0.len() >= MAX_LISTENERS && !self.0.contains_key(&listener);
+        let key = (listener, event.tuple.protocol());
+        let is_full = self.0.len() >= MAX_LISTENERS && !self.0.contains_key(&key);
         // The nodes probe each other's listeners.
         if is_full || !inputs.listens_on(listener) || inputs.peer_addresses().contains(&client) {
             return;
         }
-        let samples = self.0.entry(listener).or_default();
+        let samples = self.0.entry(key).or_default();
         match event.kind {
             abi::event::SYN => samples.sampled(client, now()),
             _ => samples.answered(client),
@@ -88,25 +102,40 @@ impl Inputs {
 }
 
 impl Engine {
-    /// The listeners whose SYNs are not followed by another segment, each with one of those clients.
-    pub(crate) fn unanswered_listeners(&mut self) -> Vec<(SocketAddr, IpAddr)> {
+    pub(crate) fn unanswered_listeners(&mut self) -> Vec<UnansweredListener> {
         let Some(running) = &mut self.running else {
             return Vec::new();
         };
-        let (all, now) = (&mut running.syn_samples.0, now());
-        all.retain(|listener, _| self.inputs.listens_on(*listener));
-        let dropped = all
-            .iter()
-            .filter_map(|(listener, samples)| Some((*listener, samples.dropped(now)?)));
-        dropped.collect()
+        let (all, kernel) = (&mut running.syn_samples.0, &running.program.kernel);
+        all.retain(|(listener, _), _| self.inputs.listens_on(*listener));
+        let mut unanswered = Vec::new();
+        for (&(address, protocol), samples) in all.iter() {
+            let Some(client) = samples.dropped(now()) else {
+                continue;
+            };
+            let forwarded = kernel.listeners.get(&Key::new(address, abi::protocol_number(protocol)));
+            let forwarded = forwarded.filter(|listener| listener.flags & listener_flag::BEHIND_FIREWALL != 0);
+            // After a failover a listener has clients whose first packets this node has never seen.
+            let has_flows = forwarded.is_some_and(|listener| running.flows.floods.has_flows(listener.id));
+            if has_flows && samples.answered.is_empty() {
+                continue;
+            }
+            unanswered.push(UnansweredListener {
+                address,
+                protocol,
+                client,
+                is_forwarded: forwarded.is_some(),
+            });
+        }
+        unanswered
     }
 
-    /// Starts the count of a listener again, whose SYNs are unanswered for another reason.
-    pub(crate) fn clear_unanswered(&mut self, listener: SocketAddr) {
+    /// Starts the count of a proxied listener again, whose SYNs are unanswered for another reason.
+    pub(crate) fn clear_unanswered(&mut self, listener: &UnansweredListener) {
         let samples = self
             .running
             .as_mut()
-            .and_then(|running| running.syn_samples.0.get_mut(&listener));
+            .and_then(|running| running.syn_samples.0.get_mut(&(listener.address, listener.protocol)));
         samples.into_iter().for_each(|samples| samples.unanswered = None);
     }
 }

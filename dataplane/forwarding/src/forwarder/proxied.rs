@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use guideway_plan::NodeId;
+use guideway_plan::node::Protocol;
 
 use super::Forwarder;
 use crate::session::MoveCounts;
@@ -22,18 +23,21 @@ impl Forwarder {
         self.shared.engine().move_counts(address)
     }
 
-    /// The proxied TCP listeners on floating addresses whose clients' SYNs never reach their socket, each with one such client. Blocks.
-    pub fn blocked_listeners(&self) -> BTreeMap<SocketAddr, IpAddr> {
+    /// The listeners on floating addresses whose clients the host's firewall drops, each with one such client. A proxied UDP listener is
+    /// never among them. Blocks.
+    pub fn blocked_listeners(&self) -> BTreeMap<(SocketAddr, Protocol), IpAddr> {
         let (unanswered, nodes) = {
             let mut engine = self.shared.engine();
             (engine.unanswered_listeners(), engine.inputs.peer_addresses())
         };
         let mut blocked = BTreeMap::new();
-        for (listener, client) in unanswered.into_iter().take(MAX_UNANSWERED) {
-            // Spoofed SYNs and those that meet a full accept queue look the same to the program.
-            match guideway_netlink::is_idle_listener(listener, |peer| !nodes.contains(&peer)) {
-                Ok(true) => drop(blocked.insert(listener, client)),
-                Ok(false) | Err(_) => self.shared.engine().clear_unanswered(listener),
+        for listener in unanswered.into_iter().take(MAX_UNANSWERED) {
+            // At the proxy, spoofed SYNs and those that meet a full accept queue look the same to the program.
+            let is_idle = || guideway_netlink::is_idle_listener(listener.address, |peer| !nodes.contains(&peer));
+            if listener.is_forwarded || (listener.protocol == Protocol::Tcp && is_idle().unwrap_or(false)) {
+                blocked.insert((listener.address, listener.protocol), listener.client);
+            } else {
+                self.shared.engine().clear_unanswered(&listener);
             }
         }
         blocked

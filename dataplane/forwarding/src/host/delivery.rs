@@ -98,9 +98,9 @@ impl LocalDelivery {
     }
 }
 
-/// Removes the rules and routes of all three tables.
+/// Removes the rules and routes of both tables.
 pub(crate) fn remove_routing(netlink: &Netlink) -> io::Result<()> {
-    let tables = [TABLE, super::transparent::TABLE, super::probe_route::TABLE].map(RouteAttribute::Table);
+    let tables = [TABLE, super::transparent::TABLE].map(RouteAttribute::Table);
     let mut routes = Vec::new();
     netlink.request_while(
         RouteNetlinkMessage::GetRoute(RouteMessage::default()),
@@ -128,7 +128,7 @@ pub(crate) fn remove_routing(netlink: &Netlink) -> io::Result<()> {
 }
 
 fn is_of_any_table(rule: &RuleMessage) -> bool {
-    is_own(rule) || super::transparent::is_own(rule) || super::probe_route::is_own(rule)
+    is_own(rule) || super::transparent::is_own(rule)
 }
 
 /// Puts a rule ahead of the others, and removes it from where it was. Returns whether it was missing there.

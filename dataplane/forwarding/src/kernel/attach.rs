@@ -97,11 +97,7 @@ impl Attachments {
         Ok(())
     }
 
-    pub(crate) fn has_egress(&self, index: u32) -> bool {
-        (self.0.get(&index)).is_some_and(|attachment| attachment.has_egress == Some(true))
-    }
-
-    /// Attaches the egress program, which only handovers and firewall probes need, to the interfaces in use, or detaches it.
+    /// Attaches the egress program, which only handovers need, to the interfaces in use, or detaches it.
     pub(crate) fn set_egress(&mut self, kernel: &mut Kernel, netlink: &Netlink, is_wanted: bool) {
         let used = (self.0.values_mut()).filter(|attachment| attachment.is_used && attachment.index != LOOPBACK);
         for attachment in used.filter(|attachment| attachment.has_egress != Some(is_wanted)) {
@@ -113,7 +109,7 @@ impl Attachments {
                 attachment.has_egress = None;
                 tracing::warn!(
                     interface = attachment.name,
-                    "{error}; clients without TCP timestamps or SACK are not handed over, and the firewall is not probed"
+                    "{error}; clients without TCP timestamps or SACK are not handed over"
                 );
             }
         }

@@ -1,7 +1,8 @@
-//! Finds the listeners and routes whose packets never reach the nodes' firewalls.
+//! Finds the listeners and routes whose first packets the kernel forwards, and those of them that bypass the nodes' firewalls.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use guideway_plan::diagnosis::Cause;
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::{Entry, Listener, ListenerService, Plan, Route};
 use guideway_plan::traffic::RouteName;
@@ -17,24 +18,48 @@ use crate::state::State;
 
 /// The routes that bypass the nodes' firewalls on a listener without an ACL.
 pub fn unfiltered_routes(state: &State, plan: &Plan) -> BTreeSet<RouteName> {
-    let routes = without_acl(plan).filter_map(forwardable_route);
+    let listeners = plan.listeners.iter().map(|listener| &**listener);
+    let unfiltered = listeners.filter(|listener| !has_acl(listener) && !is_auto(listener));
+    let routes = unfiltered.filter_map(forwardable_route);
     routes
-        .filter(|key| has_survival(state, key, ConditionStatus::True))
+        .filter(|key| survival(state, key, ConditionStatus::True).is_some())
         .map(|key| route_name(&key))
         .collect()
 }
 
-fn without_acl(plan: &Plan) -> impl Iterator<Item = &Listener> {
-    let listeners = plan.listeners.iter().map(|listener| &**listener);
-    listeners.filter(|listener| match &listener.service {
-        ListenerService::Opaque(opaque) => opaque.settings.guard.sources.is_none(),
-        ListenerService::Tls(_) => false,
-    })
+/// The routes in mode Auto that may be forwarded from their first packet on, on a listener with an ACL. Each has that listener's ports.
+pub(crate) fn auto_routes_with_acl(plan: &Plan) -> BTreeMap<ObjectKey, BTreeSet<(u16, u16)>> {
+    let mut routes = BTreeMap::<ObjectKey, BTreeSet<_>>::new();
+    for listener in &plan.listeners {
+        if has_acl(listener)
+            && is_auto(listener)
+            && let Some(route) = forwardable_route(listener)
+        {
+            routes.entry(route).or_default().insert(listener.ports().into_inner());
+        }
+    }
+    routes
+}
+
+fn has_acl(listener: &Listener) -> bool {
+    matches!(&listener.service, ListenerService::Opaque(opaque) if opaque.settings.guard.sources.is_some())
+}
+
+fn is_auto(listener: &Listener) -> bool {
+    let ListenerService::Opaque(opaque) = &listener.service else {
+        return false;
+    };
+    let mut entries = opaque.route.iter().flat_map(|route| route.pool.entries.iter());
+    entries.any(|entry| matches!(entry, Entry::Endpoint { upstream, .. } if upstream.settings.forwarding == ForwardingMode::Auto))
 }
 
 /// Whether the kernel forwards a listener's sessions from their first packet on, or may begin to at any moment.
 pub fn is_forwarded_from_start(state: &State, listener: &Listener) -> bool {
-    forwardable_route(listener).is_some_and(|key| !has_survival(state, &key, ConditionStatus::False))
+    let Some(route) = forwardable_route(listener) else {
+        return false;
+    };
+    // A blocked port is the reason only if nothing makes the route fall back to the proxy.
+    survival(state, &route, ConditionStatus::False).is_none_or(|reason| reason == Cause::PortBlocked.reason())
 }
 
 /// Whether the kernel could forward a listener's first packets on any node, whatever the route's conditions say.
@@ -67,6 +92,9 @@ fn forwardable_route(listener: &Listener) -> Option<ObjectKey> {
     })
 }
 
-fn has_survival(state: &State, key: &ObjectKey, status: ConditionStatus) -> bool {
-    (state.route(key)).is_some_and(|route| conditions(&route, SURVIVES_NODE_LOSS, status).next().is_some())
+/// The reason of a route's condition `SurvivesNodeLoss`, if that has this status.
+fn survival(state: &State, key: &ObjectKey, status: ConditionStatus) -> Option<String> {
+    let route = state.route(key)?;
+    let condition = conditions(&route, SURVIVES_NODE_LOSS, status).next()?;
+    Some(condition.reason.clone())
 }

@@ -1,4 +1,5 @@
-//! The findings for listeners whose clients this node's firewall drops. Its peers' probes miss that if the firewall admits the nodes.
+//! The findings for listeners whose clients this node's firewall drops. Its peers do not probe forwarded listeners, and miss
+//! a firewall that admits the nodes.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -10,12 +11,12 @@ use guideway_plan::node::Protocol;
 use super::finding;
 use crate::controllers::port_probes::firewall_rule;
 
-/// `blocked` has a dropped client for each address and port.
-pub(super) fn findings(plan: &Plan, blocked: &BTreeMap<SocketAddr, IpAddr>) -> Vec<(Subject, Finding)> {
+/// `blocked` has a dropped client for each listener.
+pub(super) fn findings(plan: &Plan, blocked: &BTreeMap<(SocketAddr, Protocol), IpAddr>) -> Vec<(Subject, Finding)> {
     let mut found = Vec::new();
-    for (address, client) in blocked {
+    for ((address, protocol), client) in blocked {
         let listeners = plan.listeners.iter().filter(|listener| {
-            listener.socket.protocol == Protocol::Tcp
+            listener.socket.protocol == *protocol
                 && listener
                     .socket
                     .address
@@ -23,7 +24,7 @@ pub(super) fn findings(plan: &Plan, blocked: &BTreeMap<SocketAddr, IpAddr>) -> V
                     .is_none_or(|bound| bound == address.ip())
                 && listener.ports().contains(&address.port())
         });
-        let rule = firewall_rule(Protocol::Tcp, address.port());
+        let rule = firewall_rule(*protocol, address.port());
         // The count of 2 selects other words than those of a peer's probe.
         let finding = Finding {
             seen: 2,
