@@ -13,6 +13,7 @@ turns|FIGURE PEER... [OPTION...]|differences of a few percent between proxies or
 tls_requests|PEER... [OPTION...]|requests on kept-alive TLS connections, and their latency while routes are added
 health_cost|PEER... [OPTION...]|CPU for health checks of 6 000 endpoints
 forwarding|[OPTION...]|CPU that kernel forwarding adds, beside HAProxy and nftables NAT
+firewall|[OPTION...]|CPU that the first packet of a flow pays for passing the firewall in mode Auto
 floods|[OPTION...]|SYN, ACK and UDP floods on a forwarded listener
 source_ports|[OPTION...]|the rate of NAT connections at which a source address runs out of ports
 packet_cost|[OTHER_BPF_OBJECT]|nanoseconds per packet in the BPF program
@@ -129,6 +130,11 @@ bench_health_cost() {
 bench_forwarding() {
   prepare_topology
   bench/forwarding.py "$@"
+}
+
+bench_firewall() {
+  prepare_topology
+  bench/firewall.py "$@"
 }
 
 bench_floods() {

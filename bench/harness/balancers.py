@@ -69,8 +69,8 @@ def resource(version: str, kind: str, name: str, **spec: object) -> Json:
     return {"apiVersion": version, "kind": kind, "metadata": {"name": name}, "spec": spec}
 
 
-def forwarded_routes(mode: str) -> list[Json]:
-    """A Gateway on the mode's VIP, with a route to each of the endpoint's ports."""
+def forwarded_routes(mode: str, address: str) -> list[Json]:
+    """A Gateway on an address, with a route to each of the endpoint's ports."""
     gateway, objects, listeners = mode.lower(), [], []
     for protocol, port in (("TCP", ECHO_PORT), ("TCP", SOURCE_PORT), ("UDP", ECHO_PORT)):
         name, kind = f"{gateway}-{protocol.lower()}-{port}", f"{protocol}Route"
@@ -83,7 +83,7 @@ def forwarded_routes(mode: str) -> list[Json]:
             resource(GATEWAY, kind, name, parentRefs=parents, rules=rules),
             resource(GUIDEWAY, "BackendTrafficPolicy", name, targetRefs=targets, forwarding={"mode": mode}),
         ]
-    spec = {"gatewayClassName": "guideway", "addresses": [{"value": VIP[mode]}], "listeners": listeners}
+    spec = {"gatewayClassName": "guideway", "addresses": [{"value": address}], "listeners": listeners}
     return [*objects, resource(GATEWAY, "Gateway", gateway, **spec)]
 
 
@@ -123,7 +123,7 @@ class Cluster:
             resource(GUIDEWAY, "IPAddressPool", "sources", addresses=[SOURCES], purpose="Source"),
         ):
             self.request(NODES[0], f"/apis/{GUIDEWAY}/ipaddresspools", pool)
-        objects = [one for mode in VIP for one in forwarded_routes(mode)] + handover_route()
+        objects = [one for mode, address in VIP.items() for one in forwarded_routes(mode, address)] + handover_route()
         change = resource(GUIDEWAY, "ChangeSet", "bench", objects=objects)
         self.request(NODES[0], f"/apis/{GUIDEWAY}/namespaces/default/changesets?fieldManager=bench", change)
         wait("kernel forwarding", self.check_ready)
