@@ -246,11 +246,12 @@ GLOBAL int resume_admitted(struct __sk_buff *skb)
 	return 0;
 }
 
-/* An admitted surrogate only opens the flow. `slot` is that of the flow that has its tuple, or NONE. Returns a tc action. */
-GLOBAL int open_for_surrogate(u32 slot)
+/* An admitted surrogate only opens the flow. Returns a tc action. */
+GLOBAL int open_for_surrogate(void)
 {
 	SCRATCH(PACKET, TC_ACT_SHOT);
-	s->old_slot = slot;
+	s->wanted = s->packet.tuple;
+	s->old_slot = find(PACKET);
 	const struct flow *f = element(&flows, s->old_slot);
 	if (f && !(f->flags & CLOSED))
 		return drop(FRAGMENTS_HELD);

@@ -137,9 +137,9 @@ INLINE int dispatch(struct __sk_buff *skb, struct scratch *s, const struct confi
 	s->old_slot = NONE;
 	if (s->requeued & ADMITTED && resume_admitted(skb))
 		return drop(MALFORMED);
-	const struct flow *f = lookup(c, s, &p->tuple);
 	if (s->requeued & IS_SURROGATE)
-		return open_for_surrogate(f ? s->slot >> 1 : NONE);
+		return open_for_surrogate();
+	const struct flow *f = lookup(c, s, &p->tuple);
 	if (!f) {
 		int action = accept_from_peer(skb);
 		if (action != TC_ACT_UNSPEC)
