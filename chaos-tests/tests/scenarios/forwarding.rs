@@ -231,12 +231,15 @@ fn switches_and_shared_hosts() {
 
 #[test]
 fn firewall_rules() {
-    Scenario::on(Site::start_auto(Topology::Layer2, &Setup::unit(), &Site::layout()))
+    Scenario::on(Site::start_auto(Topology::Layer2, &Setup::unit(), &small_table()))
         .run(forwarding::firewalls::each_change_of_the_rules_applies_at_once)
         .run(forwarding::firewalls::rules_see_only_the_clients_own_packets)
         .run(forwarding::firewalls::fragmented_first_datagram_keeps_to_the_firewall)
         .run(forwarding::firewalls::listeners_without_a_proxy_keep_to_the_firewall)
         .run(forwarding::firewalls::firewall_that_drops_all_clients_is_named)
+        .run(forwarding::firewalls::handovers_keep_to_the_firewall)
+        .run(forwarding::quic::handover::blocked_address_gets_no_flow)
+        .run(forwarding::firewalls::node_without_its_table_proxies_and_says_why)
         .run(forwarding::firewalls::clients_of_synproxy_are_served)
         .run(forwarding::firewalls::firewall_that_drops_output_to_loopback_makes_auto_proxy)
         .run(forwarding::firewalls::syn_cookies_keep_to_the_firewall)

@@ -96,7 +96,10 @@ impl Running {
                 self.endpoint_probes.endpoint_answered(&mut self.program, inputs, event);
             }
             event::UNDECIDED => self.waiting_syns.add(inputs, event),
-            event::SYN | event::SYN_ANSWERED => self.syn_samples.note(inputs, event),
+            event::SYN | event::SYN_ANSWERED => {
+                let known = (&self.program.kernel, &self.flows.floods);
+                self.syn_samples.note(known, inputs, event);
+            }
             event::FLOOD => self.flows.floods.sample(event.value, sender.ip()),
             event::PEER_PROBE => self.peer_probes.received(event),
             _ => {}

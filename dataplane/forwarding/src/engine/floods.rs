@@ -14,6 +14,7 @@ use super::flow_table::tracked::{Tracked, state};
 use super::listeners::{accept_limit, endpoints};
 use super::namespace_shares::{count_exceeded, fragment_interval};
 use super::services::Service;
+use super::syn_samples::RecentClients;
 use super::{Inputs, Program, now};
 use crate::abi::{
     Allowance, FOR_HALF_OPEN, FOR_SLOTS, Flow, PortSpan, SPARE, Usage, allowance_flag, config_flag, flag,
@@ -76,13 +77,13 @@ struct Share {
     is_sampled: bool,
     flooded_until: i64,
     samples: Samples,
+    clients: RecentClients,
 }
 
 impl Floods {
-    pub(super) fn has_flows(&self, listener: u32) -> bool {
-        self.listeners
-            .get(&listener)
-            .is_some_and(|share| share.used[FOR_SLOTS] > 0)
+    /// The last clients that have had a flow of a listener on any node.
+    pub(super) fn recent_clients(&self, listener: u32) -> Option<&RecentClients> {
+        self.listeners.get(&listener).map(|share| &share.clients)
     }
 
     /// Brings the counts up to date with a flow.
@@ -93,6 +94,9 @@ impl Floods {
             self.add(tracked, -1);
             tracked.listener = listener;
             self.add(tracked, 1);
+            if let Some(share) = self.listeners.get_mut(&listener) {
+                share.clients.add(flow.mapping.client.source().ip());
+            }
         }
         if tracked.has(state::UNASSURED) == flow.is_assured() {
             self.add(tracked, -1);

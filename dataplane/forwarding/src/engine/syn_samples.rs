@@ -8,8 +8,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use guideway_plan::node::Protocol;
 
-use super::{Engine, Inputs, now};
+use super::{Engine, Floods, Inputs, now};
 use crate::abi::{self, Key, listener_flag};
+use crate::kernel::Kernel;
 use crate::lifetime::SECOND;
 
 /// So many samples in a row, over so long, must be unanswered.
@@ -31,13 +32,27 @@ pub(crate) struct UnansweredListener {
     pub(crate) is_forwarded: bool,
 }
 
+/// The latest distinct clients of a listener.
+#[derive(Default)]
+pub(super) struct RecentClients(VecDeque<IpAddr>);
+
+impl RecentClients {
+    pub(super) fn add(&mut self, client: IpAddr) {
+        if self.0.front() != Some(&client) {
+            self.0.retain(|other| *other != client);
+            self.0.truncate(CLIENTS - 1);
+            self.0.push_front(client);
+        }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct SynSamples(BTreeMap<(SocketAddr, Protocol), Samples>);
 
 #[derive(Default)]
 struct Samples {
-    /// The latest clients that the host has answered.
-    answered: VecDeque<IpAddr>,
+    /// The clients that the host has answered.
+    answered: RecentClients,
     unanswered: Option<Unanswered>,
 }
 
@@ -51,9 +66,12 @@ struct Unanswered {
 }
 
 impl Samples {
-    fn sampled(&mut self, client: IpAddr, now: i64) {
+    /// `forwarded` has the clients of a forwarded listener's flows, which other nodes may have admitted.
+    fn sampled(&mut self, client: IpAddr, forwarded: Option<&RecentClients>, now: i64) {
         let before = self.unanswered.filter(|before| now < before.last + MEMORY);
-        let is_expected = self.answered.is_empty() || self.answered.contains(&client);
+        let lists = [Some(&self.answered), forwarded].into_iter().flatten();
+        let mut known = lists.flat_map(|clients| &clients.0).peekable();
+        let is_expected = known.peek().is_none() || known.any(|other| *other == client);
         self.unanswered = Some(Unanswered {
             count: before.map_or(1, |before| before.count.saturating_add(1)),
             first: before.map_or(now, |before| before.first),
@@ -64,9 +82,7 @@ impl Samples {
 
     fn answered(&mut self, client: IpAddr) {
         self.unanswered = None;
-        self.answered.retain(|other| *other != client);
-        self.answered.push_front(client);
-        self.answered.truncate(CLIENTS);
+        self.answered.add(client);
     }
 
     /// A client that is dropped.
@@ -77,8 +93,16 @@ impl Samples {
     }
 }
 
+/// The ID of a listener whose first packets the program passes through the firewall.
+fn forwarded_listener(kernel: &Kernel, (address, protocol): (SocketAddr, Protocol)) -> Option<u32> {
+    let listener = kernel
+        .listeners
+        .get(&Key::new(address, abi::protocol_number(protocol)))?;
+    (listener.flags & listener_flag::BEHIND_FIREWALL != 0).then_some(listener.id)
+}
+
 impl SynSamples {
-    pub(super) fn note(&mut self, inputs: &Inputs, event: &abi::Event) {
+    pub(super) fn note(&mut self, (kernel, floods): (&Kernel, &Floods), inputs: &Inputs, event: &abi::Event) {
         let (client, listener) = (event.tuple.source().ip(), event.tuple.destination());
         let key = (listener, event.tuple.protocol());
         let is_full = self.0.len() >= MAX_LISTENERS && !self.0.contains_key(&key);
@@ -86,9 +110,10 @@ impl SynSamples {
         if is_full || !inputs.listens_on(listener) || inputs.peer_addresses().contains(&client) {
             return;
         }
+        let forwarded = forwarded_listener(kernel, key).and_then(|id| floods.recent_clients(id));
         let samples = self.0.entry(key).or_default();
         match event.kind {
-            abi::event::SYN => samples.sampled(client, now()),
+            abi::event::SYN => samples.sampled(client, forwarded, now()),
             _ => samples.answered(client),
         }
     }
@@ -113,18 +138,11 @@ impl Engine {
             let Some(client) = samples.dropped(now()) else {
                 continue;
             };
-            let forwarded = kernel.listeners.get(&Key::new(address, abi::protocol_number(protocol)));
-            let forwarded = forwarded.filter(|listener| listener.flags & listener_flag::BEHIND_FIREWALL != 0);
-            // After a failover a listener has clients whose first packets this node has never seen.
-            let has_flows = forwarded.is_some_and(|listener| running.flows.floods.has_flows(listener.id));
-            if has_flows && samples.answered.is_empty() {
-                continue;
-            }
             unanswered.push(UnansweredListener {
                 address,
                 protocol,
                 client,
-                is_forwarded: forwarded.is_some(),
+                is_forwarded: forwarded_listener(kernel, (address, protocol)).is_some(),
             });
         }
         unanswered
@@ -151,7 +169,7 @@ mod tests {
         let run = |samples: &mut Samples, client, seconds: std::ops::Range<i64>| {
             seconds
                 .clone()
-                .for_each(|second| samples.sampled(client, second * SECOND));
+                .for_each(|second| samples.sampled(client, None, second * SECOND));
             samples.dropped(seconds.end * SECOND)
         };
         assert_eq!(run(&mut samples, known, 0..2), None);
@@ -160,5 +178,17 @@ mod tests {
         samples.answered(known);
         assert_eq!(run(&mut samples, unknown, 4..9), None);
         assert_eq!(run(&mut samples, known, 9..10), Some(known));
+    }
+
+    #[test]
+    fn node_that_takes_over_knows_the_clients_of_the_flows() {
+        let [known, unknown] = [1, 2].map(|last| IpAddr::from([192, 0, 2, last]));
+        let mut forwarded = RecentClients::default();
+        forwarded.add(known);
+        for (client, expected) in [(unknown, None), (known, Some(known))] {
+            let mut samples = Samples::default();
+            (0..3).for_each(|second| samples.sampled(client, Some(&forwarded), second * SECOND));
+            assert_eq!(samples.dropped(3 * SECOND), expected);
+        }
     }
 }
