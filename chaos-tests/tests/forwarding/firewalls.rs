@@ -16,6 +16,7 @@ use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site};
 use guideway_chaos_tests::lab::{NODES, OUTSIDE};
 use guideway_chaos_tests::wait;
 use guideway_chaos_tests::workload::clients::Connection;
+use guideway_chaos_tests::workload::preamble::Preamble;
 use guideway_chaos_tests::workload::servers::BULK;
 use serde_json::json;
 
@@ -243,6 +244,44 @@ pub(crate) fn listeners_without_a_proxy_keep_to_the_firewall(site: &mut Site) {
     for family in FAMILIES {
         local(family).expect_err("the firewall rejects it");
     }
+}
+
+pub(crate) fn handovers_keep_to_the_firewall(site: &mut Site) {
+    for node in NODES {
+        set_rules(site, node, &admit_one_client(site));
+    }
+    let denied = add_client(site, 94);
+    for preamble in [Preamble::ClientHello, Preamble::None] {
+        let route = Route::with_preamble(site, preamble).with_servers(site);
+        route.serve(site);
+        for family in FAMILIES {
+            let connection = route.connect(family);
+            route.handed_over(site, connection.client);
+            Connection::open_with(preamble, route.target(family), denied[family]).expect_err("it is rejected");
+        }
+    }
+}
+
+/// Another table has the name that the node's would get.
+pub(crate) fn node_without_its_table_proxies_and_says_why(site: &mut Site) {
+    let change_tables = |verb: &str| {
+        for node in NODES {
+            let table = json!({"family": "ip", "name": format!("guideway-{} ", site.lab.pid(node))});
+            let commands = json!({"nftables": [{verb: {"table": table}}]});
+            site.lab.must(node, &format!("nft --json '{commands}'"));
+        }
+    };
+    wait::until("the tables of earlier routes are gone", || {
+        let tables = NODES.map(|node| site.lab.must(node, "nft list tables")).concat();
+        (!tables.contains("guideway")).then_some(()).ok_or(tables)
+    });
+    change_tables("add");
+    let route = Route::new(site, "TCP", Mode::Proxy);
+    route.apply(site);
+    site.wait_for_status("the node cannot create its nftables table", true);
+    route.wait_for_all(IPV4, "Proxy", |greeting| Mode::of(greeting.peer.ip()) == Mode::Proxy);
+    change_tables("delete");
+    wait_for_mode(site, &route, Mode::Nat, "");
 }
 
 /// The settings that `import keepalived` gives a virtual server with NAT.

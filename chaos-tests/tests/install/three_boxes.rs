@@ -113,6 +113,7 @@ fn install_guide_builds_a_working_cluster() {
         })
     };
     let floating = SocketAddr::new(Boxes::address(100).into(), PORT);
+    wait::until("the admitted client is served", || postgres.psql(floating, "select 1"));
     shows("yes (NAT)");
 
     let kubeconfig = boxes.run(1, "cat /var/lib/guideway/admin.kubeconfig", &[]);

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::fixture::{
     QUIC, connect, expose, peers, record_peers, sessions, settled_session, single_stack, wait_replicated,
 };
+use crate::forwarding::firewalls::clients::add_client;
 use crate::tls::quic::fixture::{Client, Server};
 
 const A: Option<&str> = Some("a.test");
@@ -217,6 +218,28 @@ pub(crate) fn ipv6_replies_may_pass_any_node(site: &mut Site) {
     let shared = quic.open_all();
     quic.assert_survives_power_cut(&shared);
     quic.move_clients();
+}
+
+/// Neither a new connection nor one that migrates gets past the firewall.
+pub(crate) fn blocked_address_gets_no_flow(site: &mut Site) {
+    let denied = add_client(site, 96)[IPV4];
+    let mut quic = Connections::start(site, IPV4, &json!({"mode": "Auto"}));
+    let chain = format!("chain input {{ type filter hook input priority 0; ip saddr {denied} counter drop; }}");
+    (quic.site.lab).must(1, &format!("nft 'table inet strict {{ {chain}; }}'"));
+    let listener = quic.by_name;
+    quic.connect("first", listener, A);
+    quic.client.run(&format!("bind first {denied} {listener}"));
+    for command in ["tell first", "hello second first a.test"] {
+        let dropped = || quic.site.lab.must(1, "nft list table inet strict");
+        let before = dropped();
+        quic.client.run(command);
+        wait::until("the firewall drops the datagram", || {
+            (dropped() != before).then_some(()).ok_or(before.clone())
+        });
+    }
+    quic.rebind("first", listener, A);
+    let all = Value::from(sessions(quic.site).expect("the sessions")).to_string();
+    assert!(!all.contains(&format!("{denied}:")), "{all}");
 }
 
 pub(crate) fn preserved_client_address_is_handed_over(site: &mut Site) {

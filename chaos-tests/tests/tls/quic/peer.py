@@ -177,6 +177,14 @@ class Client:
         event = self.run(key, lambda event: isinstance(event, events.StreamDataReceived) and event.stream_id == stream)
         return event.data.decode()
 
+    def tell(self, key: str) -> str:
+        """Sends a request once, and waits for no answer."""
+        connection, sock = self.connections[key]
+        connection.send_stream_data(connection.get_next_available_stream_id(), b"?", end_stream=True)
+        for datagram, _ in connection.datagrams_to_send(time.monotonic()):
+            self.sockets[sock].sendto(datagram, self.targets[sock])
+        return "sent"
+
     def run(self, key: str, is_awaited) -> events.QuicEvent:
         connection, sock = self.connections[key]
         deadline = time.monotonic() + DEADLINE_SECONDS
