@@ -13,6 +13,9 @@ use crate::{program, unprivileged, wait};
 /// The zone.
 pub const ZONE: &str = "example.test";
 
+/// A zone that the server has not loaded, and so answers with SERVFAIL.
+pub const UNLOADED_ZONE: &str = "unloaded.test";
+
 /// The name of the key that [`Named::accepting_updates`] requires.
 pub const TSIG_KEY_NAME: &str = "updates";
 /// That key, for HMAC-SHA256.
@@ -227,6 +230,7 @@ fn write_configuration(folder: &Path, address: SocketAddr, mode: Mode) {
 controls {{ }};
 key {TSIG_KEY_NAME} {{ algorithm hmac-sha256; secret \"{TSIG_KEY}\"; }};
 zone \"{ZONE}\" {{ type primary; file \"{path}/zone\"; allow-update {{ {updaters}; }}; }};
+zone \"{UNLOADED_ZONE}\" {{ type primary; file \"{path}/missing\"; }};
 "
     );
     std::fs::write(folder.join("named.conf"), configuration).expect("the configuration can be written");

@@ -1,6 +1,6 @@
 //! Promise: endpoint names resolve as they do for other programs, except that a node's own loopback name is no endpoint.
 //!
-//! Needs root, BIND and getent.
+//! Needs root, BIND and the tools: getent, nft.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -12,12 +12,13 @@ use guideway_chaos_tests::named::Named;
 use guideway_chaos_tests::{Addresses, namespace, program, wait};
 use guideway_netns::Namespace;
 
-const ZONE: &str = "db 1 IN A 10.0.0.1\nshop_db 1 IN A 10.0.0.2\ndb.prod 1 IN A 10.0.0.3\ndb.example.test 1 IN A 10.0.0.4\nnode-1 1 IN A 10.0.0.11\n";
+const ZONE: &str = "db 1 IN A 10.0.0.1\nshop_db 1 IN A 10.0.0.2\ndb.prod 1 IN A 10.0.0.3\ndb.example.test 1 IN A 10.0.0.4\nnode-1 1 IN A 10.0.0.11\n\
+                    dual 1 IN A 10.0.0.9\ndual 1 IN AAAA 2001:db8::9\n";
 
 const DEBIAN_HOSTS: &[u8] = b"127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost\nff02::1\tip6-allnodes\n";
 
 /// Each system's `resolv.conf`, a line of its `hosts`, and a name.
-const SYSTEMS: [(&str, &[u8], &str); 10] = [
+const SYSTEMS: [(&str, &[u8], &str); 14] = [
     (
         "nameserver 127.0.0.1\noptions edns0 trust-ad\nsearch .\n",
         b"",
@@ -60,6 +61,16 @@ const SYSTEMS: [(&str, &[u8], &str); 10] = [
         "office_db",
     ),
     ("nameserver 127.0.0.1\n", b"10.0.0.7 pair\n10.0.0.8 pair\n", "pair"),
+    // The first domain gets SERVFAIL.
+    ("search unloaded.test example.test\nnameserver 127.0.0.1\n", b"", "db"),
+    // Nothing answers UDP at this address.
+    ("nameserver 10.0.0.99\noptions use-vc\n", b"", "db.prod.example.test"),
+    ("nameserver 127.0.0.1\noptions no-aaaa\n", b"", "dual.example.test"),
+    (
+        "nameserver 127.0.0.1\nsearch example.test\noptions unheard-of no-tld-query\nunheard of\n",
+        b"fe80::1%lo0 localhost\n",
+        "shop_db",
+    ),
 ];
 
 /// A network with a name server on port 53 of its loopback.
@@ -69,6 +80,10 @@ fn network() -> (Namespace, Named) {
     network.run("echo 0 >/proc/sys/net/ipv4/ip_unprivileged_port_start; ip address add 10.0.0.99/24 dev lo");
     let server = Named::start_everywhere("names", Ipv4Addr::LOCALHOST, 53);
     server.set_lines(ZONE);
+    network.run(
+        "nft add table ip names; nft add chain ip names input '{ type filter hook input priority 0; }'; \
+         nft add rule ip names input ip daddr 10.0.0.99 udp dport 53 drop",
+    );
     (network, server)
 }
 
@@ -119,7 +134,7 @@ fn names_resolve_as_with_getent() {
     configure(folder, "", b"");
     let node = Member::prepare(folder, "one", addresses.base());
     node.enrol(None);
-    let _process = node.spawn_with(&launch(folder, "one"));
+    let process = node.spawn_with(&launch(folder, "one"));
     let cli = CommandLine::new(&node.kubeconfig());
     for (resolv_conf, hosts, name) in SYSTEMS {
         configure(folder, resolv_conf, hosts);
@@ -139,6 +154,9 @@ fn names_resolve_as_with_getent() {
         wait::until_equal(&format!("{name} with {resolv_conf:?}"), &wanted, || endpoints(&node));
         cli.must("delete exposedservice db");
     }
+    let mut complaints = process.output();
+    complaints.retain(|line| line.contains("resolv.conf") || line.contains("hosts file"));
+    assert_eq!(complaints, [""; 0]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Lookups in `/etc/hosts`, and then through the system's resolvers, or those of the configuration.
 
 mod own_name;
+mod settings;
 mod srv;
 
 use std::collections::BTreeSet;
@@ -11,24 +12,20 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::select;
 use guideway_resources::resource::can_be_endpoint;
-use hickory_resolver::config::{ConnectionConfig, NameServerConfig, ResolveHosts, ResolverConfig, ResolverOpts};
+use hickory_resolver::config::{NameServerConfig, ResolveHosts, ResolverConfig, ResolverOpts};
 use hickory_resolver::lookup::Lookup;
 use hickory_resolver::lookup_ip::LookupIp;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::net::{DnsError, NetError};
 use hickory_resolver::proto::op::{Query, ResponseCode};
 use hickory_resolver::proto::rr::{Name, RecordType};
-use hickory_resolver::system_conf::parse_resolv_conf;
 use hickory_resolver::{Hosts, TokioResolver};
 
+use self::settings::{Candidate, Settings};
 use super::answers::Resolved;
 
 /// How long a server of `dns.servers` may take: the default of resolv.conf(5).
 const TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The caps that resolv.conf(5) puts on its options `timeout` and `attempts`.
-const MAX_TIMEOUT: Duration = Duration::from_secs(30);
-const MAX_ATTEMPTS: usize = 5;
 
 /// How long the second address family is waited for once the first has addresses; after that the first counts alone.
 const SECOND_FAMILY_TIMEOUT: Duration = Duration::from_millis(2500);
@@ -79,7 +76,10 @@ impl Client {
                 is_complete: true,
             });
         }
-        let in_dns = self.on_first_server(name, |resolver, name| async move { self.ask(&resolver, &name).await });
+        let settings = &self.settings();
+        let in_dns = search(settings, name, |resolver, name| async move {
+            self.ask(settings, &resolver, &name).await
+        });
         let listed = in_hosts(&system_hosts(), name);
         if self.has_peers.load(Ordering::Relaxed) {
             return own_name::for_cluster(name, listed, in_dns).await;
@@ -90,39 +90,14 @@ impl Client {
         }
     }
 
-    /// Runs `query` on each server in turn, until one answers.
-    async fn on_first_server<T, F: Future<Output = Result<T, NetError>>>(
-        &self,
-        name: &str,
-        query: impl Fn(TokioResolver, Name) -> F,
-    ) -> Result<T, NetError> {
-        let (config, options) = self.configuration()?;
-        let mut answer = Err(NetError::NoConnections);
-        for name in candidates(name, &config, options.ndots) {
-            // Unlike a hostname, a name in DNS may have an underscore.
-            let name = Name::from_ascii(name)?;
-            answer = ask_in_order(&config, &options, |resolver| query(resolver, name.clone())).await;
-            // After a failure, the search list could lead to an unrelated host. A server refuses the names outside its zones every time.
-            let is_refused = matches!(
-                answer,
-                Err(NetError::Dns(DnsError::ResponseCode(ResponseCode::Refused)))
-            );
-            if !is_refused && !answer.as_ref().is_err_and(NetError::is_no_records_found) {
-                break;
-            }
-        }
-        answer
-    }
-
     /// Asks one server for both families, so that a split-horizon name never gets addresses from two views.
-    async fn ask(&self, resolver: &TokioResolver, name: &Name) -> Result<Resolved, NetError> {
-        let [v4, v6] = [RecordType::A, RecordType::AAAA].map(|family| {
-            Box::pin(within(
-                resolver.options().timeout,
-                resolver.lookup(name.clone(), family),
-            ))
-        });
-        let (first, other) = select(v4, v6).await.into_inner();
+    async fn ask(&self, settings: &Settings, resolver: &TokioResolver, name: &Name) -> Result<Resolved, NetError> {
+        let look_up = |family| Box::pin(within(settings.timeout, resolver.lookup(name.clone(), family)));
+        if !settings.asks_for_ipv6 {
+            return Ok(resolved(&look_up(RecordType::A).await?.into(), true));
+        }
+        let both = select(look_up(RecordType::A), look_up(RecordType::AAAA));
+        let (first, other) = both.await.into_inner();
         let second = match first {
             // Some name servers never answer for a family that a name has no address of.
             Ok(_) => within(self.second_family_timeout, other).await,
@@ -132,66 +107,78 @@ impl Client {
     }
 
     /// Read for each lookup, so that a change of `/etc/resolv.conf` counts.
-    fn configuration(&self) -> Result<(ResolverConfig, ResolverOpts), NetError> {
+    fn settings(&self) -> Settings {
         if self.servers.is_empty() {
-            // As in resolv.conf(5), the local machine is asked if the file names no server.
-            let text = std::fs::read("/etc/resolv.conf").unwrap_or_default();
-            return parse_resolv_conf(&text)
-                .or_else(|_| parse_resolv_conf([&text, &b"\nnameserver 127.0.0.1"[..]].concat()));
+            Settings::of_resolv_conf(&std::fs::read("/etc/resolv.conf").unwrap_or_default())
+        } else {
+            Settings::of_servers(self.servers.clone(), self.timeout)
         }
-        let servers = self.servers.iter().map(|server| {
-            let connections = [ConnectionConfig::udp(), ConnectionConfig::tcp()];
-            let connections = connections.map(|mut connection| {
-                connection.port = server.port();
-                connection
-            });
-            NameServerConfig::new(server.ip(), true, connections.into())
-        });
-        let mut options = ResolverOpts::default();
-        (options.timeout, options.attempts) = (self.timeout, 1);
-        Ok((ResolverConfig::from_name_servers(servers.collect()), options))
     }
 }
 
-/// The names to ask for, in the order of resolv.conf(5). They are qualified here, because hickory could resolve different ones for A and AAAA.
-fn candidates(name: &str, config: &ResolverConfig, ndots: usize) -> Vec<String> {
-    if name.ends_with('.') {
-        return vec![name.to_owned()];
+/// Runs `query` for each candidate of a name, until one has records. Without any, a failure is reported rather than a negative answer.
+///
+/// As in glibc's `res_search`, SERVFAIL leads to the next candidate. A search domain that gets no response ends the search list, but
+/// the name is still tried as it was written.
+async fn search<T, F: Future<Output = Result<T, NetError>>>(
+    settings: &Settings,
+    name: &str,
+    query: impl Fn(TokioResolver, Name) -> F,
+) -> Result<T, NetError> {
+    let mut failure = None;
+    let mut negative = NetError::NoConnections;
+    let mut has_list_ended = false;
+    for candidate in settings.candidates(name) {
+        let (qualified, is_searched) = match candidate {
+            Candidate::AsIs(qualified) => (qualified, false),
+            Candidate::Searched(_) if has_list_ended => continue,
+            Candidate::Searched(qualified) => (qualified, true),
+        };
+        // Unlike a hostname, a name in DNS may have an underscore.
+        let answer = match Name::from_ascii(qualified) {
+            Ok(qualified) => ask_in_order(settings, |resolver| query(resolver, qualified.clone())).await,
+            Err(invalid) => Err(invalid.into()),
+        };
+        match answer {
+            Ok(found) => return Ok(found),
+            // A server refuses the names outside its zones every time.
+            Err(error @ NetError::Dns(DnsError::NoRecordsFound(_) | DnsError::ResponseCode(ResponseCode::Refused))) => {
+                negative = error;
+            }
+            Err(error) => {
+                let is_servfail = matches!(error, NetError::Dns(DnsError::ResponseCode(ResponseCode::ServFail)));
+                has_list_ended |= is_searched && !is_servfail;
+                failure.get_or_insert(error);
+            }
+        }
     }
-    let own_domain = config.domain().filter(|_| config.search().is_empty());
-    let domains = config
-        .search()
-        .iter()
-        .chain(own_domain)
-        .filter(|domain| domain.num_labels() > 0);
-    let mut names =
-        Vec::from_iter(domains.map(|domain| format!("{name}.{}.", domain.to_ascii().trim_end_matches('.'))));
-    let place = if name.matches('.').count() >= ndots {
-        0
-    } else {
-        names.len()
-    };
-    names.insert(place, format!("{name}."));
-    names
+    Err(failure.unwrap_or(negative))
 }
 
-/// A comment in another encoding must not hide the file's entries.
+/// A comment in another encoding must not hide the file's entries. Lines without an address are dropped here, because hickory would
+/// log them at each lookup.
 fn system_hosts() -> Hosts {
-    let (mut hosts, bytes) = (Hosts::default(), std::fs::read("/etc/hosts").unwrap_or_default());
-    hosts.read_hosts_conf(String::from_utf8_lossy(&bytes).as_bytes()).ok();
+    let bytes = std::fs::read("/etc/hosts").unwrap_or_default();
+    let text = String::from_utf8_lossy(&bytes);
+    let has_address = |line: &&str| {
+        let first_word = line.split_whitespace().next();
+        first_word.is_some_and(|word| word.parse::<IpAddr>().is_ok())
+    };
+    let entries = Vec::from_iter(text.trim_start_matches('\u{feff}').lines().filter(has_address));
+    let mut hosts = Hosts::default();
+    hosts.read_hosts_conf(entries.join("\n").as_bytes()).ok();
     hosts
 }
 
 /// As in resolv.conf(5), the next server is asked only after a timeout or a failure. That a name has no address is final.
 async fn ask_in_order<T, F: Future<Output = Result<T, NetError>>>(
-    config: &ResolverConfig,
-    options: &ResolverOpts,
+    settings: &Settings,
     query: impl Fn(TokioResolver) -> F,
 ) -> Result<T, NetError> {
     let mut failure = NetError::NoConnections;
-    for _ in 0..options.attempts.clamp(1, MAX_ATTEMPTS) {
-        for server in config.name_servers() {
-            match query(resolver(server, config, options)?).await {
+    for _ in 0..settings.attempts {
+        for server in &settings.servers {
+            match query(resolver(*server, settings)?).await {
                 Err(error) if !error.is_no_records_found() => failure = error,
                 answer => return answer,
             }
@@ -201,16 +188,21 @@ async fn ask_in_order<T, F: Future<Output = Result<T, NetError>>>(
 }
 
 /// A resolver for one server. Given several, hickory races them and shares one timeout among them.
-fn resolver(
-    server: &NameServerConfig,
-    config: &ResolverConfig,
-    options: &ResolverOpts,
-) -> Result<TokioResolver, NetError> {
-    let config = ResolverConfig::from_parts(config.domain().cloned(), config.search().to_vec(), vec![server.clone()]);
-    let mut options = options.clone();
-    options.timeout = options.timeout.clamp(Duration::from_millis(1), MAX_TIMEOUT);
+fn resolver(server: SocketAddr, settings: &Settings) -> Result<TokioResolver, NetError> {
+    let mut server_config = if settings.uses_only_tcp {
+        NameServerConfig::tcp(server.ip())
+    } else {
+        NameServerConfig::udp_and_tcp(server.ip())
+    };
+    for connection in &mut server_config.connections {
+        connection.port = server.port();
+    }
+    let mut options = ResolverOpts::default();
+    options.timeout = settings.timeout;
     options.attempts = 0;
+    options.edns0 = settings.uses_edns;
     options.use_hosts_file = ResolveHosts::Never;
+    let config = ResolverConfig::from_name_servers(vec![server_config]);
     TokioResolver::builder_with_config(config, TokioRuntimeProvider::default())
         .with_options(options)
         .build()
@@ -284,17 +276,6 @@ mod tests {
     use tokio::net::UdpSocket;
 
     use super::*;
-
-    #[test]
-    fn dotted_name_is_searched_after_itself() {
-        let search = ["corp.test.", "lab.test"].map(|domain| domain.parse().expect("a name"));
-        let config = ResolverConfig::from_parts(None, search.into(), Vec::new());
-        assert_eq!(
-            candidates("db.prod", &config, 1),
-            ["db.prod.", "db.prod.corp.test.", "db.prod.lab.test."]
-        );
-        assert_eq!(candidates("db.prod.", &config, 1), ["db.prod."]);
-    }
 
     #[test]
     fn hosts_entries_resolve_with_short_ttl() {

@@ -7,7 +7,7 @@ use futures_util::{StreamExt, stream};
 use guideway_resources::srv::SrvGroup;
 use hickory_resolver::proto::rr::{RData, RecordType};
 
-use super::{Client, explain, within};
+use super::{Client, explain, search, within};
 use crate::controllers::resolver::answers::{Resolved, ResolvedSrv};
 
 /// Maximum records per name. Beyond it, only the first by priority and port are used.
@@ -20,8 +20,9 @@ impl Client {
     /// Resolves an SRV name. An empty result is an error, as for a hostname. So is a target whose lookup fails, since its
     /// addresses would otherwise count as removed; a target that does not exist is left out.
     pub(in crate::controllers::resolver) async fn look_up_srv(&self, name: &str) -> Result<ResolvedSrv, String> {
-        let lookup = self.on_first_server(name, |resolver, name| async move {
-            within(resolver.options().timeout, resolver.lookup(name, RecordType::SRV)).await
+        let settings = &self.settings();
+        let lookup = search(settings, name, |resolver, name| async move {
+            within(settings.timeout, resolver.lookup(name, RecordType::SRV)).await
         });
         let lookup = lookup.await.map_err(|error| explain(&error))?;
         let records = lookup.answers().iter().filter_map(|record| match &record.data {
