@@ -34,7 +34,7 @@ pub struct ServiceStatus {
     /// The endpoints that a write removed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removed_endpoints: Vec<String>,
-    /// Steps to take on the servers of a new service.
+    /// Steps to take on the servers of a new service, or for a new health check.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub advice: Vec<String>,
     /// The manifests that a dry run would apply.

@@ -181,7 +181,10 @@ fn pgbouncer_is_down_with_its_database(site: &Site) {
     site.lab
         .api(1)
         .apply(&guideway_chaos_tests::manifest::check_secret("db-check", &login));
-    run(site, &guide[0]);
+    let advice = run(site, &guide[0]);
+    assert!(advice.contains("log_connections = 0"), "{advice}");
+    let advice = run(site, &guide[0]);
+    assert!(!advice.contains("log_connections"), "{advice}");
     let wait_health = |wanted: &str| {
         wait::until(wanted, || {
             let table = site

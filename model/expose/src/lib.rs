@@ -68,7 +68,7 @@ pub struct Plan {
     pub removed_endpoints: Vec<String>,
     /// Whether `guideway apply` has written the objects from an export, so that its fields are taken over.
     pub is_exported: bool,
-    /// Advice for a new service: the settings that its servers need, and how to keep its probes out of their logs.
+    /// Advice for a new service or a new check: the settings that its servers need, and how to keep its probes out of their logs.
     pub advice: Vec<String>,
 }
 

@@ -9,7 +9,7 @@ use guideway_resources::{Kind, Object};
 use serde_json::{Value, json};
 
 use crate::applied::{self, Applied, has_other_managers};
-use crate::check::Check;
+use crate::check::{Check, stored_advice};
 use crate::endpoints::{overlap, shown};
 use crate::manifest::{self, Protocol};
 use crate::policy::{self, acl, backend_settings, client_settings};
@@ -59,18 +59,12 @@ impl Service {
         let endpoints = self.backend_endpoints();
         let old_endpoints = stored.backend.iter().flat_map(|backend| &backend.spec.endpoints);
         let removed = old_endpoints.filter(|old| !endpoints.iter().any(|one| overlap(one, old)));
-        let advice = self
-            .check
-            .iter()
-            .flat_map(|check| check.advice(self.check_secret.is_some() || self.single_writer))
-            .copied();
-        let advice = self.port_advice().chain(advice).filter(|_| stored.backend.is_none());
         Ok(Plan {
             deletions: others.into_iter().map(manifest::identity).collect(),
             addresses: self.requested_addresses(),
             removed_endpoints: removed.map(shown).collect(),
             is_exported,
-            advice: advice.map(str::to_owned).collect(),
+            advice: self.advice(&stored),
             objects: wanted,
         })
     }
@@ -124,6 +118,21 @@ impl Service {
             advice: Vec::new(),
             objects: wanted,
         })
+    }
+
+    /// The advice on ports is for a new service, and that on the check also for an update that changes what the servers see of it.
+    fn advice(&self, stored: &Stored<'_>) -> Vec<String> {
+        let mut advice = Vec::new();
+        if stored.backend.is_none() {
+            advice.extend(self.port_advice());
+        }
+        if let Some(check) = &self.check {
+            let on_check = check.advice(self.check_secret.is_some() || self.single_writer);
+            if stored.backend.map(stored_advice) != Some(on_check) {
+                advice.extend(on_check);
+            }
+        }
+        advice.into_iter().map(str::to_owned).collect()
     }
 
     /// An update can change neither the protocol nor whether the service redirects.

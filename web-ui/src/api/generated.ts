@@ -6819,7 +6819,7 @@ export interface components {
                 };
                 /** @description The endpoints that a write removed. */
                 removedEndpoints?: string[];
-                /** @description Steps to take on the servers of a new service. */
+                /** @description Steps to take on the servers of a new service, or for a new health check. */
                 advice?: string[];
                 /** @description The manifests that a dry run would apply. */
                 manifests?: Record<string, never>[];
