@@ -382,6 +382,8 @@ tests:
     input_series:
       - series: 'guideway_cluster_problem{job="guideway",instance="a",scope="endpoint",name="shop/10.0.0.1:5432",reason="EndpointDown",state="degraded"}'
         values: _x10 1x30
+      - series: 'guideway_cluster_problem{job="guideway",instance="a",scope="endpoint",name="shop/10.0.0.2:5432",reason="EndpointFull",state="degraded"}'
+        values: _x10 1x30
       - series: 'guideway_cluster_problem{job="guideway",instance="a",scope="address",name="192.0.2.100",reason="NoStandby",state="degraded"}'
         values: _x10 1x30
     alert_rule_test:
@@ -393,6 +395,14 @@ tests:
             exp_annotations:
               summary: Endpoint shop/10.0.0.1:5432 fails its health check.
               runbook_url: docs/runbook.md#guidewayendpointdown
+      - {eval_time: 10m, alertname: GuidewayEndpointFull, exp_alerts: []}
+      - eval_time: 35m
+        alertname: GuidewayEndpointFull
+        exp_alerts:
+          - exp_labels: {severity: warning, job: guideway, name: "shop/10.0.0.2:5432", reason: EndpointFull}
+            exp_annotations:
+              summary: Endpoint shop/10.0.0.2:5432 has reached its connection limit.
+              runbook_url: docs/runbook.md#guidewayendpointfull
       - {eval_time: 10m, alertname: GuidewayObjectNeedsRepair, exp_alerts: []}
       - eval_time: 35m
         alertname: GuidewayObjectNeedsRepair

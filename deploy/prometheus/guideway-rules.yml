@@ -94,12 +94,20 @@ groups:
           runbook_url: docs/runbook.md#guidewayroutedegraded
 
       - alert: GuidewayEndpointDown
-        expr: max by (job, name, reason) (guideway_cluster_problem{scope="endpoint"}) == 1
+        expr: max by (job, name, reason) (guideway_cluster_problem{scope="endpoint",reason="EndpointDown"}) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: Endpoint {{ $labels.name }} fails its health check.
           runbook_url: docs/runbook.md#guidewayendpointdown
+
+      - alert: GuidewayEndpointFull
+        expr: max by (job, name, reason) (guideway_cluster_problem{scope="endpoint",reason="EndpointFull"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Endpoint {{ $labels.name }} has reached its connection limit.
+          runbook_url: docs/runbook.md#guidewayendpointfull
 
       - alert: GuidewayObjectNeedsRepair
         expr: max by (job, scope, name, reason) (guideway_cluster_problem{scope=~"gateway|address|source|backend|node",reason!~"NodeLost|StoreFailed|DiskFull"}) == 1

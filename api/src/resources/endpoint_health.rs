@@ -267,13 +267,13 @@ fn node_vote(record: &NodeRecord, health: &Verdict, vote: Option<&guideway_state
     NodeHealth {
         name: record.facts.name.clone(),
         vote: match vote {
-            Some(vote) if vote.opinion.up => HealthVote::Up,
-            Some(_) => HealthVote::Down,
-            None if health.down => HealthVote::Unknown,
-            None => HealthVote::NoObjection,
+            Some(vote) if !vote.opinion.up => HealthVote::Down,
+            Some(vote) if !vote.opinion.undecided => HealthVote::Up,
+            Some(_) | None if health.down => HealthVote::Unknown,
+            Some(_) | None => HealthVote::NoObjection,
         },
         since: vote.map(|vote| Timestamp::from(vote.since)),
-        reason: vote.and_then(|vote| non_empty(&vote.opinion.reason)),
+        reason: vote.and_then(|vote| non_empty(&vote.opinion.reason).or_else(|| vote.opinion.full.clone())),
         ejected: None,
         last_probe: None,
     }

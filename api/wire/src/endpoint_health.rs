@@ -101,7 +101,7 @@ pub struct NodeHealth {
     /// Time of the vote.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<Timestamp>,
-    /// Reason for the vote.
+    /// Reason for the vote, or the answer of a server that is full.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// Present while passive health checks on this node have ejected the endpoint. Omitted in lists and watches.
@@ -153,13 +153,13 @@ impl From<EjectionCause> for EjectionReason {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ProbeResult {
-    /// Whether the probe succeeded.
+    /// Whether the probe succeeded. A server that is full passes unless it is down on the node.
     pub passed: bool,
     /// Duration of the probe, in microseconds.
     pub took_us: u64,
     /// Time since the probe finished, in milliseconds.
     pub age_ms: u64,
-    /// Why the probe failed or could not be sent.
+    /// Why the probe failed or could not be sent, or the answer of a server that is full.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use guideway_plan::health::{Data, SecretKey};
 use guideway_plan::values::ServerCertificate;
 
+use crate::probe::SaltedPasswords;
+
 /// The decrypted values and the client certificate of one check. Not `Debug`, so that they reach no log.
 #[derive(Default)]
 pub struct Credentials {
@@ -25,11 +27,17 @@ pub struct Login {
     pub password: Vec<u8>,
     /// Defaults to `postgres` for PostgreSQL, and to none for MySQL.
     pub database: Option<String>,
+    /// What probes have derived from the password. It starts empty.
+    pub salted_passwords: SaltedPasswords,
 }
 
 impl Login {
     pub(crate) fn user(&self) -> &str {
         self.username.as_deref().unwrap_or("guideway")
+    }
+
+    pub(crate) fn redis_user(&self) -> &str {
+        self.username.as_deref().unwrap_or("default")
     }
 }
 

@@ -30,6 +30,5 @@ mod probe;
 mod prober;
 
 pub use credentials::{Credentials, Login};
-pub use probe::Sources;
-pub use probe::parse_responses;
+pub use probe::{SaltedPasswords, Sources, parse_responses};
 pub use prober::{Config, Prober};

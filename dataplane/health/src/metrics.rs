@@ -42,7 +42,7 @@ guideway_metrics::declare! {
     const DECLARED = [];
 
     CHECKS: Counter("guideway_health_checks_total", Count, ["type", "result"]) =
-        "Completed health check probes, by type and result (passed, failed, not_sent)";
+        "Completed health check probes, by type and result (passed, failed, full, not_sent)";
     LATE: Counter("guideway_health_checks_late_total", Count, []) =
         "Probes that waited more than 100 ms for a slot because too many were in flight";
     IN_FLIGHT: Gauge("guideway_health_checks_under_way", Count, []) =
@@ -150,6 +150,7 @@ impl Metrics {
             let result = match found {
                 Found::Passed => "passed",
                 Found::Failed(_) | Found::Unreachable(_) => "failed",
+                Found::Full(_) => "full",
                 Found::Nothing(_) => "not_sent",
             };
             (probe.watched.check.probe.as_str(), result)

@@ -5,6 +5,7 @@ mod datagram;
 mod grpc;
 pub(crate) mod handshakes;
 mod http;
+mod mqtt;
 mod mysql;
 mod ntp;
 mod postgresql;
@@ -13,6 +14,7 @@ mod quic;
 mod redis;
 pub(crate) mod refusal;
 mod send_expect;
+mod smtp;
 mod sockets;
 mod steps;
 mod tls;
@@ -28,6 +30,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
+pub use self::postgresql::scram::SaltedPasswords;
 pub(crate) use self::sockets::Sockets;
 use crate::Credentials;
 use crate::core::schedule::Found;
@@ -91,7 +94,19 @@ enum Failure {
         remedy: &'static str,
     },
     #[error("{target} answered with an error: {message}")]
-    Database { target: SocketAddr, message: String },
+    Server { target: SocketAddr, message: String },
+    #[error("{target} is full: {message}")]
+    Full { target: SocketAddr, message: String },
+    #[error("user {user} may not run PING, which shows whether {target} is ready; run there: ACL SETUSER {user} +ping")]
+    PingNotPermitted { target: SocketAddr, user: String },
+    #[error(
+        "{target} asks for {iterations} SCRAM iterations, above the check's limit of {limit}; lower scram_iterations and set the password again"
+    )]
+    ScramIterations {
+        target: SocketAddr,
+        iterations: u32,
+        limit: u32,
+    },
     #[error("{target} is a read-only replica")]
     ReadOnly { target: SocketAddr },
     #[error("{target} takes writes, so it is no replica")]
@@ -135,6 +150,7 @@ impl Failure {
     fn into_result(self) -> Found {
         match &self {
             Failure::Local { .. } => Found::Nothing(self.to_string()),
+            Failure::Full { .. } => Found::Full(self.to_string()),
             Failure::Connect { .. } | Failure::Timeout { .. } => Found::Unreachable(self.to_string()),
             // A datagram got an ICMP error.
             Failure::Broken { source, .. } if source.kind() == io::ErrorKind::ConnectionRefused => {
@@ -153,7 +169,9 @@ impl Failure {
             | Failure::NotMySql { .. }
             | Failure::MySql { .. }
             | Failure::Denied { .. }
-            | Failure::Database { .. }
+            | Failure::Server { .. }
+            | Failure::PingNotPermitted { .. }
+            | Failure::ScramIterations { .. }
             | Failure::ReadOnly { .. }
             | Failure::Writable { .. }
             | Failure::NoTls { .. }
@@ -238,12 +256,14 @@ pub(crate) async fn poll_agent(poll: &CheckTarget, request: &[u8], sockets: &Soc
         .ok()
 }
 
-/// Runs the parsers of HTTP, gRPC, QUIC and agent responses on `bytes`, for fuzzing.
+/// Runs the parsers of HTTP, gRPC, QUIC, SMTP, SCRAM and agent responses on `bytes`, for fuzzing.
 pub fn parse_responses(bytes: &[u8]) {
     std::hint::black_box((
         http::response::parse(bytes, &[200]),
         grpc::outcome(bytes),
         quic::offers_version(bytes),
+        smtp::last_line(bytes),
+        postgresql::scram::Challenge::parse(bytes),
     ));
     crate::core::agent::AgentState::default().apply(bytes);
 }
@@ -264,11 +284,13 @@ async fn run(cx: Context<'_>) -> Result<(), Failure> {
         (Probe::MySql, _) => Box::pin(database::run(cx, &database::anonymous(Engine::MySql))).await,
         (Probe::Galera, _) => Box::pin(database::run(cx, &database::anonymous(Engine::Galera))).await,
         (Probe::Database(probe), _) => Box::pin(database::run(cx, probe)).await,
-        (Probe::Tcp(_) | Probe::Http(_) | Probe::Grpc(_), Some(tls)) => Box::pin(run_over_tls(cx, tls)).await,
-        (Probe::Tcp(_) | Probe::Http(_) | Probe::Grpc(_), None) => {
+        (Probe::Tcp(_) | Probe::Http(_) | Probe::Grpc(_) | Probe::Mqtt | Probe::Smtp, Some(tls)) => {
+            Box::pin(run_over_tls(cx, tls)).await
+        }
+        (Probe::Tcp(_) | Probe::Http(_) | Probe::Grpc(_) | Probe::Mqtt | Probe::Smtp, None) => {
             let mut stream = cx.connect(server_sends_first(&check.probe)).await?;
             exchange(cx, &mut stream).await?;
-            if matches!(&check.probe, Probe::Tcp(exchanges) if !exchanges.is_empty()) {
+            if closes_in_order(&check.probe) {
                 // A server that reads a FIN before the reset logs no error. It may have closed first.
                 stream.shutdown().await.ok();
             }
@@ -297,6 +319,8 @@ async fn exchange(cx: Context<'_>, stream: &mut dyn Stream) -> Result<(), Failur
         Probe::Tcp(exchanges) => send_expect::exchange(stream, cx.target, exchanges).await,
         Probe::Http(http) => http::run(cx, stream, http).await,
         Probe::Grpc(grpc) => Box::pin(grpc::run(cx, stream, grpc)).await,
+        Probe::Mqtt => Box::pin(mqtt::run(stream, cx.target)).await,
+        Probe::Smtp => Box::pin(smtp::run(stream, cx.target)).await,
         Probe::Tls(_)
         | Probe::MySql
         | Probe::Galera
@@ -313,7 +337,18 @@ async fn exchange(cx: Context<'_>, stream: &mut dyn Stream) -> Result<(), Failur
 
 /// Whether the server sends first in this probe.
 fn server_sends_first(probe: &Probe) -> bool {
-    matches!(probe, Probe::Tcp(exchanges) if exchanges.first().is_some_and(|first| first.send.is_empty()))
+    match probe {
+        Probe::Tcp(exchanges) => exchanges.first().is_some_and(|first| first.send.is_empty()),
+        other => *other == Probe::Smtp,
+    }
+}
+
+/// Whether the server waits for more after this probe, and so should get a FIN.
+fn closes_in_order(probe: &Probe) -> bool {
+    match probe {
+        Probe::Tcp(exchanges) => !exchanges.is_empty(),
+        other => matches!(other, Probe::Mqtt | Probe::Smtp),
+    }
 }
 
 impl Context<'_> {

@@ -73,7 +73,7 @@ struct Inner {
     credentials: Mutex<CredentialsByCheck>,
     /// Notified when targets change or a probe is expedited.
     wake: Notify,
-    /// Incremented when a local health status changes.
+    /// Incremented when a local health status changes, or a server begins or ceases to be full.
     changed: watch::Sender<u64>,
     metrics: Metrics,
 }
@@ -158,13 +158,11 @@ impl Prober {
 
     /// The endpoint's last probe result; `None` until the first completes.
     pub fn last(&self, watched: &CheckTarget) -> Option<LastProbe> {
-        let Finding {
-            at,
-            took,
-            found: result,
-        } = self.schedule().last(watched)?.clone();
-        let (passed, reason) = match result {
+        let schedule = self.schedule();
+        let Finding { at, took, found } = schedule.last(watched)?.clone();
+        let (passed, reason) = match found {
             Found::Passed => (true, String::new()),
+            Found::Full(reason) => (schedule.local_health(watched).is_none_or(|health| health.up), reason),
             Found::Failed(reason) | Found::Unreachable(reason) | Found::Nothing(reason) => (false, reason),
         };
         Some(LastProbe {
@@ -193,7 +191,9 @@ impl Prober {
         .await
         {
             Found::Passed => Ok(()),
-            Found::Failed(reason) | Found::Unreachable(reason) | Found::Nothing(reason) => Err(reason),
+            Found::Failed(reason) | Found::Unreachable(reason) | Found::Full(reason) | Found::Nothing(reason) => {
+                Err(reason)
+            }
         }
     }
 
@@ -237,6 +237,25 @@ impl Prober {
             }
         }
         votes
+    }
+
+    /// The status of the endpoints whose servers are full, with their answers.
+    pub fn full(&self) -> BTreeMap<CheckTarget, LocalHealth> {
+        let schedule = self.schedule();
+        let full = Vec::from_iter(
+            schedule
+                .full()
+                .map(|(watched, reason)| (watched.clone(), reason.to_owned())),
+        );
+        drop(schedule);
+        let with_status = full.into_iter().map(|(watched, reason)| {
+            let health = LocalHealth {
+                full: Some(reason),
+                ..self.local_health(&watched).unwrap_or_else(LocalHealth::undecided)
+            };
+            (watched, health.bounded())
+        });
+        with_status.collect()
     }
 
     /// Sends probes until dropped. Call it only once: dropping it aborts the probes in flight, and their endpoints are
@@ -328,11 +347,17 @@ impl Prober {
         for (probe, result) in done {
             // Only a failure changes this.
             let was_unreachable = (result != Found::Passed).then(|| schedule.is_unreachable(&probe.watched));
+            let was_full = schedule.full_reason(&probe.watched).is_some();
             if schedule.finish(&probe, result, now) {
                 changed = true;
                 log(&probe.watched, schedule.local_health(&probe.watched));
             }
             changed |= was_unreachable.is_some_and(|was| was != schedule.is_unreachable(&probe.watched));
+            let full_reason = schedule.full_reason(&probe.watched);
+            if full_reason.is_some() != was_full {
+                changed = true;
+                log_full(&probe.watched, full_reason);
+            }
         }
         drop(schedule);
         if changed {
@@ -386,5 +411,14 @@ fn log(watched: &CheckTarget, opinion: Option<LocalHealth>) {
             tracing::warn!(%endpoint, check, reason, "health check failed: endpoint is DOWN on this node");
         }
         None => {}
+    }
+}
+
+fn log_full(watched: &CheckTarget, reason: Option<&str>) {
+    let endpoint = watched.endpoint;
+    let check = watched.check.probe.as_str();
+    match reason {
+        Some(reason) => tracing::warn!(%endpoint, check, reason, "endpoint is full, and keeps its health status"),
+        None => tracing::info!(%endpoint, check, "endpoint is no longer full"),
     }
 }

@@ -223,3 +223,38 @@ fn busy_namespaces_get_equal_shares_and_keep_their_oldest_probes() {
     let share = |targets: &[CheckTarget]| probes.iter().filter(|probe| targets.contains(&probe.watched)).count();
     assert_eq!(Vec::from_iter(all.chunks(20).map(share)), [3, 3, 3]);
 }
+
+/// Each letter is a result: passed, failed, or `F` for full. Columns: results, whether it is up, whether it counts as full.
+#[test]
+fn a_full_server_keeps_its_status() {
+    for (results, up, is_full) in [
+        ("FFFF", None, true),
+        ("pFFFF", Some(true), true),
+        ("fffFFFF", Some(false), true),
+        ("pffFff", Some(true), false),
+        ("pFfff", Some(false), false),
+        ("fffpFp", Some(true), true),
+        ("pFpp", Some(true), false),
+    ] {
+        let target = watched(1, 1000);
+        let mut schedule = Schedule::new(7, 1);
+        schedule.set_targets([&target], Instant::now());
+        for letter in results.chars() {
+            let due = schedule.next_due().expect("a probe waits");
+            let probe = schedule.start(due).expect("it is due");
+            let result = match letter {
+                'p' => Found::Passed,
+                'f' => Found::Failed("refused".to_owned()),
+                _ => Found::Full("too many clients".to_owned()),
+            };
+            schedule.finish(&probe, result, due);
+            if letter == 'F' {
+                assert!(schedule.next_due() >= Some(due + Duration::from_secs(1)), "{results}");
+            }
+        }
+        assert_eq!(schedule.local_health(&target).map(|health| health.up), up, "{results}");
+        assert_eq!(schedule.full_reason(&target).is_some(), is_full, "{results}");
+        schedule.set_targets([], Instant::now());
+        assert_eq!(schedule.full().count(), 0);
+    }
+}

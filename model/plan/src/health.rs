@@ -28,15 +28,21 @@ pub struct LocalHealth {
     /// Whether the endpoint is down because the node's probes get no answer, which may be the fault of the node's own network.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unreachable: bool,
+    /// The server's answer while it is full, truncated like `reason`. It has no part in the cluster's status.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub full: Option<String>,
+    /// Whether the node has no status yet, because the server has been full since its first probe. `up` is then no vote.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub undecided: bool,
 }
 
 /// The result of a node's last probe of an endpoint. Fetched on demand, never replicated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LastProbe {
-    /// Whether it passed.
+    /// Whether it passed. A server that is full passes unless it is down on the node.
     pub passed: bool,
-    /// Why the probe failed or could not be sent.
+    /// Why the probe failed or could not be sent, or the answer of a server that is full.
     pub reason: String,
     /// How long it took, in microseconds.
     pub took_us: u64,
@@ -64,12 +70,25 @@ impl LocalHealth {
             reason,
             weight_percent: None,
             unreachable: false,
+            full: None,
+            undecided: false,
         }
     }
 
-    /// Truncates the reason to the maximum length.
+    /// The status of a node that neither objects to the endpoint nor votes for it.
+    pub fn undecided() -> LocalHealth {
+        LocalHealth {
+            undecided: true,
+            ..LocalHealth::new(true, String::new())
+        }
+    }
+
+    /// Truncates the texts to the maximum length.
     pub fn bounded(mut self) -> LocalHealth {
         shorten(&mut self.reason, LocalHealth::REASON_BYTES);
+        if let Some(answer) = &mut self.full {
+            shorten(answer, LocalHealth::REASON_BYTES);
+        }
         self
     }
 }

@@ -133,3 +133,7 @@ pub const COMMANDS_IN_MESSAGES: u32 = 11;
 
 /// From this level on, the nodes' firewalls also apply to a listener in mode Auto that has an ACL.
 pub const FIREWALL_BESIDE_ACL: u32 = 12;
+
+/// From this level on, votes say that a server is full, the SMTP and MQTT checks are probes of their own, and a Redis check fails if
+/// its user may not run `PING`.
+pub const FULL_SERVERS: u32 = 12;

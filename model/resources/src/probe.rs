@@ -102,6 +102,8 @@ impl Check {
             | Probe::MySql
             | Probe::Galera
             | Probe::Database(_)
+            | Probe::Mqtt
+            | Probe::Smtp
             | Probe::Sessions
             | Probe::Grpc(_)
             | Probe::Agent => Vec::new(),
@@ -140,6 +142,10 @@ pub enum Probe {
     Ntp,
     /// Logs in to a database, and runs a query.
     Database(DatabaseProbe),
+    /// Sends an MQTT broker a CONNECT.
+    Mqtt,
+    /// Reads an SMTP server's greeting, and sends `QUIT`.
+    Smtp,
 }
 
 impl Probe {
@@ -163,6 +169,8 @@ impl Probe {
                 Engine::Galera => "Galera",
                 Engine::Redis => "Redis",
             },
+            Probe::Mqtt => "MQTT",
+            Probe::Smtp => "SMTP",
             Probe::Sessions => "Passive",
         }
     }
@@ -283,6 +291,8 @@ impl CheckTarget {
             | Probe::MySql
             | Probe::Galera
             | Probe::Database(_)
+            | Probe::Mqtt
+            | Probe::Smtp
             | Probe::Grpc(_) => {
                 vec![target]
             }

@@ -1,9 +1,7 @@
 //! The one list of what is wrong in a cluster. The API adds what only the nodes know, and serves it as the kind Problem.
 
+mod endpoints;
 mod stale;
-
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
 
 use guideway_plan::Explanation;
 use guideway_plan::traffic::Key;
@@ -17,9 +15,6 @@ use guideway_status::owner::Owner;
 
 use crate::serving::{self, Located};
 use crate::state::State;
-
-/// The routes that an endpoint's problem names; the others are counted.
-const NAMED_ROUTES: usize = 3;
 
 /// How bad a problem is, the worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -116,7 +111,8 @@ pub fn list(state: &State, now: UnixMillis) -> Vec<Entry> {
     all.extend(stale::names(state));
     all.extend(serving::located(state, now).into_iter().map(of_traffic));
     all.extend(state.index().ours.iter().flat_map(|owner| of_listeners(state, owner)));
-    all.extend(of_endpoints(state));
+    all.extend(endpoints::down(state));
+    all.extend(endpoints::full(state));
     for kind in [Kind::FloatingAddress, Kind::KubernetesSource, Kind::Drain] {
         all.extend(
             state
@@ -179,43 +175,6 @@ fn of_listeners(state: &State, owner: &ObjectKey) -> Vec<Entry> {
         }
     }
     all
-}
-
-/// One entry for each endpoint that is down in a namespace. The replicas of an elected endpoint fail their check by design.
-fn of_endpoints(state: &State) -> Vec<Entry> {
-    let mut down = BTreeMap::<(&str, SocketAddr), (_, Vec<&str>)>::new();
-    for (route, targets) in state.watching_routes() {
-        for target in targets {
-            let verdict = state
-                .verdict(target)
-                .filter(|verdict| verdict.down && verdict.first_check.is_none());
-            if let Some(verdict) = verdict.filter(|_| !state.elects_endpoint(route)) {
-                let (_, routes) = down
-                    .entry((&route.namespace, target.endpoint))
-                    .or_insert((verdict, Vec::new()));
-                routes.extend((routes.last() != Some(&&*route.name)).then_some(&*route.name));
-            }
-        }
-    }
-    let entries = down.into_iter().map(|((namespace, endpoint), (verdict, routes))| {
-        let more = match routes.len().saturating_sub(NAMED_ROUTES) {
-            0 => String::new(),
-            count => format!(" and {count} more"),
-        };
-        let names = routes[..routes.len().min(NAMED_ROUTES)].join(", ");
-        let since = (verdict.since != UnixMillis(0)).then(|| verdict.since.into());
-        let server = routes
-            .first()
-            .and_then(|route| state.server_name(&format!("{namespace}/{route}"), endpoint));
-        let server = server.map_or_else(|| "it".to_owned(), |name| format!("server {name}"));
-        let explanation = Explanation::new(
-            format!("{server} fails the health check of {names}{more}: {}", verdict.reason),
-            "start or repair the server, or correct the check; `guideway get endpointhealths` has each node's result",
-        );
-        let subject = ("endpoint", "Endpoint", namespace, &*endpoint.to_string());
-        Entry::new(subject, "EndpointDown", explanation, since)
-    });
-    entries.map(|entry| entry.with(Severity::Warning)).collect()
 }
 
 fn of_cluster_object(state: &State, object: &Object) -> Vec<Entry> {

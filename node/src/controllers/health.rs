@@ -19,6 +19,7 @@ use guideway_dataplane::DataPlane;
 use guideway_health::Prober;
 use guideway_plan::Incarnation;
 use guideway_plan::health::{CheckTarget, LocalHealth, Probe};
+use guideway_resources::level;
 use guideway_state::{Command, State};
 use tokio::sync::watch;
 
@@ -215,10 +216,13 @@ impl HealthTask {
         }
         let is_up = |watched: &CheckTarget| self.prober.local_health(watched).is_some_and(|opinion| opinion.up);
         // A witness may have no route to an endpoint, so only the checks that pass there mean something.
-        let votes = match self.consensus.is_witness() {
-            true => BTreeMap::new(),
-            false => self.prober.votes(),
-        };
+        let mut votes = BTreeMap::new();
+        if !self.consensus.is_witness() {
+            votes = self.prober.votes();
+            if state.level() >= level::FULL_SERVERS {
+                votes.extend(self.prober.full());
+            }
+        }
         state.health_report(self.consensus.node_id(), self.incarnation, &votes, is_up)
     }
 }

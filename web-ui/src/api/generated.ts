@@ -5671,7 +5671,7 @@ export interface components {
                      * @description Time of the vote.
                      */
                     since?: string;
-                    /** @description Reason for the vote. */
+                    /** @description Reason for the vote, or the answer of a server that is full. */
                     reason?: string;
                     /** @description Present while passive health checks on this node have ejected the endpoint. Omitted in lists and watches. */
                     ejected?: {
@@ -5688,7 +5688,7 @@ export interface components {
                     };
                     /** @description Result of the node's last probe. Omitted in lists and watches. */
                     lastProbe?: {
-                        /** @description Whether the probe succeeded. */
+                        /** @description Whether the probe succeeded. A server that is full passes unless it is down on the node. */
                         passed?: boolean;
                         /**
                          * Format: int64
@@ -5700,7 +5700,7 @@ export interface components {
                          * @description Time since the probe finished, in milliseconds.
                          */
                         ageMs?: number;
-                        /** @description Why the probe failed or could not be sent. */
+                        /** @description Why the probe failed or could not be sent, or the answer of a server that is full. */
                         reason?: string;
                     };
                 }[];

@@ -9,6 +9,8 @@
 //! ```
 //!
 //! One pass is enough to leave `Unknown`, because an unchecked endpoint already receives traffic.
+//!
+//! A server that is full keeps its status. Its answer ends a run of failures, and neither ends nor extends a run of passes.
 
 use std::time::Duration;
 
@@ -67,6 +69,14 @@ impl Machine {
             }
         }
         self.standing != before
+    }
+
+    /// Records that the server has answered that it is full.
+    pub fn on_full(&mut self) {
+        match self.standing {
+            LocalStatus::Unknown | LocalStatus::Up => self.streak = 0,
+            LocalStatus::Down => {}
+        }
     }
 
     /// The time between probe starts, which is shorter while the status is in transition.

@@ -26,6 +26,8 @@ pub struct Schedule {
     targets: BTreeMap<CheckTarget, Target>,
     /// The targets that are down, which are listed after every change of a status.
     down: BTreeSet<CheckTarget>,
+    /// The targets whose servers are full.
+    full: BTreeMap<CheckTarget, Full>,
     slots: Slots,
     random: Random,
     last_probe_id: u64,
@@ -41,6 +43,15 @@ struct Target {
     /// Whether the last failure was [`Found::Unreachable`].
     is_unreachable: bool,
     stage: Stage,
+}
+
+/// A server's last answer that it is full.
+#[derive(Clone, Debug)]
+struct Full {
+    reason: String,
+    /// The other results since. It takes the check's `healthy_threshold` of them, so that a server at its limit is not reported anew
+    /// with every probe.
+    later_results: u32,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -70,6 +81,8 @@ pub enum Found {
     Failed(String),
     /// The check failed without an answer from the endpoint's server, for the given reason.
     Unreachable(String),
+    /// The server answered that it takes no more connections. So it is alive, and keeps its status.
+    Full(String),
     /// A local error prevented the probe. This does not affect the endpoint's status.
     Nothing(String),
 }
@@ -91,6 +104,7 @@ impl Schedule {
         Schedule {
             targets: BTreeMap::new(),
             down: BTreeSet::new(),
+            full: BTreeMap::new(),
             slots: Slots::new(max_in_flight.max(1)),
             random: Random::new(seed),
             last_probe_id: 0,
@@ -131,6 +145,7 @@ impl Schedule {
             true
         });
         self.down.retain(|watched| self.targets.contains_key(watched));
+        self.full.retain(|watched, _| self.targets.contains_key(watched));
         for (watched, namespace) in wanted {
             if !self.targets.contains_key(watched) {
                 // A long retry interval must not delay the first probe.
@@ -217,6 +232,10 @@ impl Schedule {
                 target.is_unreachable = matches!(result, Found::Unreachable(_));
                 target.machine.on(false, &watched.check)
             }
+            Found::Full(_) => {
+                target.machine.on_full();
+                false
+            }
             Found::Nothing(_) => false,
         };
         if changed && target.machine.status() == LocalStatus::Down {
@@ -226,8 +245,11 @@ impl Schedule {
         }
         let interval = match result {
             Found::Unreachable(_) => target.machine.unreachable_interval(&watched.check),
+            // Faster probes would only compete with its clients.
+            Found::Full(_) => Duration::from_millis(watched.check.interval_ms).max(MIN_INTERVAL),
             Found::Passed | Found::Failed(_) | Found::Nothing(_) => target.machine.interval(&watched.check),
         };
+        track_full(&mut self.full, watched, &result);
         target.last = Some(Finding {
             at: now,
             took: now.saturating_duration_since(since),
@@ -276,8 +298,9 @@ impl Schedule {
             LocalStatus::Down => false,
         };
         let reason = match target.last.as_ref().map(|last| &last.found) {
-            Some(Found::Failed(reason) | Found::Unreachable(reason)) if !up => reason.clone(),
-            Some(Found::Failed(_) | Found::Unreachable(_) | Found::Passed | Found::Nothing(_)) | None => String::new(),
+            Some(Found::Failed(reason) | Found::Unreachable(reason) | Found::Full(reason)) if !up => reason.clone(),
+            Some(Found::Failed(_) | Found::Unreachable(_) | Found::Full(_) | Found::Passed | Found::Nothing(_))
+            | None => String::new(),
         };
         let opinion = LocalHealth {
             unreachable: !up && target.is_unreachable,
@@ -297,6 +320,16 @@ impl Schedule {
         self.down.iter().filter_map(health).collect()
     }
 
+    /// The endpoints whose servers are full, with their answers.
+    pub fn full(&self) -> impl Iterator<Item = (&CheckTarget, &str)> {
+        self.full.iter().map(|(watched, full)| (watched, full.reason.as_str()))
+    }
+
+    /// The answer of an endpoint's server, while it counts as full.
+    pub fn full_reason(&self, watched: &CheckTarget) -> Option<&str> {
+        Some(&self.full.get(watched)?.reason)
+    }
+
     /// Endpoints that are checked.
     pub fn targets(&self) -> impl Iterator<Item = &CheckTarget> {
         self.targets.keys()
@@ -305,5 +338,25 @@ impl Schedule {
     /// The number of targets and of probes in flight.
     pub fn stats(&self) -> [usize; 2] {
         [self.targets.len(), self.slots.in_flight()]
+    }
+}
+
+fn track_full(all: &mut BTreeMap<CheckTarget, Full>, watched: &CheckTarget, result: &Found) {
+    match result {
+        Found::Full(reason) => {
+            let full = Full {
+                reason: reason.clone(),
+                later_results: 0,
+            };
+            all.insert(watched.clone(), full);
+        }
+        Found::Passed | Found::Failed(_) | Found::Unreachable(_) => {
+            let Some(full) = all.get_mut(watched) else { return };
+            full.later_results += 1;
+            if full.later_results >= watched.check.healthy_threshold {
+                all.remove(watched);
+            }
+        }
+        Found::Nothing(_) => {}
     }
 }

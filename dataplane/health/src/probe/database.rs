@@ -20,6 +20,7 @@ pub(super) fn anonymous(engine: Engine) -> DatabaseProbe {
         engine,
         role: DatabaseRole::Any,
         secret: None,
+        requires_ping: false,
     }
 }
 
@@ -62,10 +63,13 @@ async fn ask(cx: Context<'_>, probe: &DatabaseProbe) -> Result<Answer, Failure> 
 
 fn denied(cx: Context<'_>, probe: &DatabaseProbe, message: String) -> Failure {
     let login = &cx.credentials.login;
-    let is_default = probe.engine == Engine::Redis && login.username.is_none();
+    let user = match probe.engine {
+        Engine::Redis => login.redis_user(),
+        Engine::PostgreSql | Engine::MySql | Engine::Galera => login.user(),
+    };
     Failure::Denied {
         target: cx.target,
-        user: if is_default { "default" } else { login.user() }.to_owned(),
+        user: user.to_owned(),
         message,
         remedy: match probe.secret {
             Some(_) => "correct its account or Secret",
@@ -77,7 +81,7 @@ fn denied(cx: Context<'_>, probe: &DatabaseProbe, message: String) -> Failure {
 /// The failure of a server that breaks its protocol.
 pub(super) fn invalid(target: SocketAddr, problem: impl std::fmt::Display) -> Failure {
     let message = problem.to_string();
-    Failure::Database { target, message }
+    Failure::Server { target, message }
 }
 
 /// Runs a step of a login off the prober's thread. The server chooses how often some of them hash the password.

@@ -41,8 +41,12 @@ const ROLE_QUERY: &[u8] = b"\x03SHOW GLOBAL VARIABLES WHERE Variable_name IN ('r
 /// A result has a column count, two columns, up to two rows and two EOFs.
 const MAX_RESULT_PACKETS: usize = 7;
 
-/// `ER_CON_COUNT_ERROR` and `ER_SERVER_SHUTDOWN`, which real clients would get too.
-const NOT_SERVING: [u16; 2] = [1040, 1053];
+/// `ER_CON_COUNT_ERROR`, `ER_CANT_CREATE_THREAD`, `ER_TOO_MANY_USER_CONNECTIONS` and `ER_USER_LIMIT_REACHED`.
+const FULL: [u16; 4] = [1040, 1135, 1203, 1226];
+
+/// The errors of a login that no other login would avoid: Galera's `ER_UNKNOWN_COM_ERROR`, `ER_SERVER_SHUTDOWN`, MariaDB's
+/// `ER_CONNECTION_KILLED` and MySQL's `ER_SERVER_OFFLINE_MODE`.
+const NOT_SERVING: [u16; 4] = [1047, 1053, 1927, 3032];
 
 /// Maximum number of authentication round trips, after which the probe fails.
 const MAX_ROUND_TRIPS: usize = 5;
@@ -210,8 +214,8 @@ async fn log_in(
         let reply;
         (authentication, reply) = match packet.kind() {
             Some(OK) => return Ok(None),
-            Some(ERROR) if NOT_SERVING.contains(&packet.code()) => return Err(packet.error(target)),
-            Some(ERROR) => return Ok(Some(packet)),
+            Some(ERROR) if packet.is_denial() => return Ok(Some(packet)),
+            Some(ERROR) => return Err(packet.error(target)),
             Some(SWITCH) => {
                 let switch: AuthSwitchRequest<'_> = ParseBuf(&packet.payload)
                     .parse(())
@@ -275,8 +279,17 @@ impl Packet {
         String::from_utf8_lossy(message.unwrap_or(rest)).into_owned()
     }
 
+    /// Whether an ERR packet refuses only this login.
+    fn is_denial(&self) -> bool {
+        !FULL.contains(&self.code()) && !NOT_SERVING.contains(&self.code())
+    }
+
     fn error(&self, target: SocketAddr) -> Failure {
         let (code, message) = (self.code(), self.message());
+        if FULL.contains(&code) {
+            let message = format!("MySQL error {code}: {message}");
+            return Failure::Full { target, message };
+        }
         Failure::MySql { target, code, message }
     }
 }

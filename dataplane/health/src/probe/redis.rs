@@ -7,6 +7,9 @@ use super::database::{Answer, invalid};
 use super::send_expect::read_more;
 use super::{Context, Failure, Stream, find, tls, write};
 
+/// A server at `maxclients` sends this as soon as it has accepted a connection, so it takes the place of any reply.
+const FULL: &str = "ERR max number of clients";
+
 pub(super) async fn ask(
     cx: Context<'_>,
     settings: Option<&TlsProbe>,
@@ -31,11 +34,22 @@ async fn converse(cx: Context<'_>, stream: &mut dyn Stream, probe: &DatabaseProb
             return Ok(Answer::Denied(message));
         }
     }
+    // The server checks the login and its permissions before it says that it is loading. Every command that needs no permission also
+    // works during the load.
     match call(cx, stream, &[b"PING"], b"\r\n").await? {
+        Ok(_) => {}
         Err(message) if message.starts_with("NOAUTH") => return Ok(Answer::Denied(message)),
         Err(message) if !message.starts_with("NOPERM") => return Err(invalid(cx.target, message)),
-        Ok(_) | Err(_) if probe.role == DatabaseRole::Any => return Ok(Answer::Writable),
-        Ok(_) | Err(_) => {}
+        Err(_) if probe.requires_ping => {
+            return Err(Failure::PingNotPermitted {
+                target: cx.target,
+                user: login.redis_user().to_owned(),
+            });
+        }
+        Err(_) => {}
+    }
+    if probe.role == DatabaseRole::Any {
+        return Ok(Answer::Writable);
     }
     // Unlike ROLE and INFO, it needs no permission. The role is its last field but one.
     let hello = call(cx, stream, &[b"HELLO", b"2"], b"\r\nmodules\r\n").await?;
@@ -48,7 +62,7 @@ async fn converse(cx: Context<'_>, stream: &mut dyn Stream, probe: &DatabaseProb
     }
 }
 
-/// Sends a command. Returns the reply up to `end`, or the server's error.
+/// Sends a command. Returns the reply up to `end`, or the command's error.
 async fn call(
     cx: Context<'_>,
     stream: &mut dyn Stream,
@@ -64,7 +78,14 @@ async fn call(
     loop {
         read_more(stream, cx.target, &mut reply).await?;
         match (reply.first(), find(&reply, b"\r\n")) {
-            (Some(b'-'), Some(length)) => return Ok(Err(String::from_utf8_lossy(&reply[1..length]).into_owned())),
+            (Some(b'-'), Some(length)) => {
+                let message = String::from_utf8_lossy(&reply[1..length]).into_owned();
+                if message.starts_with(FULL) {
+                    let target = cx.target;
+                    return Err(Failure::Full { target, message });
+                }
+                return Ok(Err(message));
+            }
             (Some(b'+' | b'*'), _) if find(&reply, end).is_some() => return Ok(Ok(reply)),
             (Some(b'+' | b'*' | b'-'), _) => {}
             _ => return Err(invalid(cx.target, "it does not speak the Redis protocol")),

@@ -13,6 +13,9 @@ pub struct DatabaseProbe {
     pub role: DatabaseRole,
     /// The name of the Secret with the login. Without one, the probe has no password.
     pub secret: Option<String>,
+    /// Whether a Redis server fails if the user may not run `PING`, without which the probe cannot see that the server is loading.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub requires_ping: bool,
 }
 
 impl DatabaseProbe {

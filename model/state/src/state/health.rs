@@ -11,7 +11,8 @@
 //! no status at once: the rest are recounted after `RECOUNT_DELAY_MS`, in case the loss is transient. A node that is marked
 //! down may still report, and its votes count once it is live again.
 //!
-//! Votes also carry the weight that an endpoint's agent asks for. The cluster's weight is their median.
+//! Votes also carry the weight that an endpoint's agent asks for. The cluster's weight is their median. A vote can also say that
+//! the server is full, which only makes a problem.
 //!
 //! Flap damping: each time an endpoint goes down soon after coming up, its hold-down time doubles. So a flapping
 //! endpoint is mostly down, and tables change rarely. An endpoint is not held down while one of its routes has no other that is up.
@@ -163,7 +164,10 @@ impl Health {
             });
             found.or_else(|| is_up(watched).then(|| LocalHealth::new(true, String::new())))
         };
-        let content = |opinion: &LocalHealth| (opinion.up, opinion.weight_percent, opinion.unreachable);
+        let content = |opinion: &LocalHealth| {
+            let status = (opinion.up, opinion.undecided, opinion.unreachable);
+            (status, opinion.weight_percent, opinion.full.is_some())
+        };
         let known = down.keys().filter(|watched| self.routes.first(watched).is_some());
         let concerned: BTreeSet<&CheckTarget> = known.chain(self.verdicts.keys()).collect();
         let differing = concerned.into_iter().filter_map(|watched| {
@@ -461,7 +465,7 @@ impl Context<'_> {
     fn majority(&self, verdict: &Verdict, up: bool) -> Option<String> {
         let against = verdict.votes.iter().filter_map(|(node, vote)| {
             let record = self.nodes.get(node)?;
-            let counts = record.live && record.incarnation == Some(vote.incarnation);
+            let counts = record.live && record.incarnation == Some(vote.incarnation) && !vote.opinion.undecided;
             (counts && vote.opinion.up == up).then_some((record.facts.witness, &vote.opinion.reason))
         });
         let (witnesses, serving): (Vec<_>, Vec<_>) = against.partition(|(is_witness, _)| *is_witness);

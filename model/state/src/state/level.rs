@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use guideway_plan::health::{CheckTarget, LocalHealth};
 use guideway_plan::node::NodeInfo;
 use guideway_resources::object::Object;
 use guideway_resources::settings::ForwardingMode;
@@ -128,6 +129,7 @@ impl Command {
                 fields::level_of(object).max(level::PREVIOUS)
             }
             Command::Delete { key, .. } => key.kind.level().max(level::PREVIOUS),
+            Command::ReportHealth { changes, .. } if changes.iter().any(says_full) => level::FULL_SERVERS,
             Command::JoinNode { .. }
             | Command::CreateJoinToken { .. }
             | Command::RevokeJoinToken { .. }
@@ -163,6 +165,10 @@ impl Command {
             | Command::ExpireSwitchover { .. } => level::PREVIOUS,
         }
     }
+}
+
+fn says_full((_, vote): &(CheckTarget, Option<LocalHealth>)) -> bool {
+    vote.as_ref().is_some_and(|vote| vote.full.is_some())
 }
 
 /// Kubernetes has accepted the object already, so it is held back only if older binaries would lose a part of it. They store a listener

@@ -97,6 +97,7 @@ fn login(secret: &Secret) -> Result<Login, &'static str> {
         username: text("username")?,
         password: text("password")?.ok_or("has no key password")?.into_bytes(),
         database: text("database")?,
+        ..Login::default()
     })
 }
 

@@ -35,6 +35,13 @@ impl CheckContext {
         if let Some(database) = self.database_probe(active) {
             check.probe = Probe::Database(database);
         }
+        if self.level >= level::FULL_SERVERS {
+            match active.check_type {
+                ActiveHealthCheckType::MQTT => check.probe = Probe::Mqtt,
+                ActiveHealthCheckType::SMTP => check.probe = Probe::Smtp,
+                _ => {}
+            }
+        }
         if active.interval.is_none() && !check.is_only_handshake() {
             check.options.unreachable_interval_ms = Some(check.interval_ms);
             check.interval_ms = WORKING_INTERVAL_MS;
@@ -65,6 +72,7 @@ impl CheckContext {
             engine,
             role: active.role.unwrap_or(default),
             secret: active.secret_ref.as_ref().map(|secret| secret.name.clone()),
+            requires_ping: engine == Engine::Redis && self.level >= level::FULL_SERVERS,
         })
     }
 }

@@ -24,11 +24,11 @@ pub enum ActiveHealthCheckType {
     UDP,
     /// A DNS query over UDP, configured in `dns`.
     DNS,
-    /// PostgreSQL and PgBouncer: a login and a query. Without `secretRef` and `role`, a denied login passes; a server that is starting,
-    /// shutting down or out of connections fails.
+    /// PostgreSQL and PgBouncer: a login and a query. Without `secretRef` and `role`, a denied login passes; a server that is starting
+    /// or shutting down fails, and one that is out of connections keeps its status.
     PostgreSQL,
-    /// Redis and compatible servers: `PING`. Without `secretRef` and `role`, a request for a password passes; a server that is loading its
-    /// data fails.
+    /// Redis and compatible servers: `PING`, which the user must be allowed to run. Without `secretRef` and `role`, a request for a
+    /// password passes; a server that is loading its data fails.
     Redis,
     /// MQTT 3.1.1: a CONNECT with an empty client ID. A refusal passes, except "server unavailable".
     MQTT,

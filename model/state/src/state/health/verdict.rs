@@ -58,7 +58,7 @@ const MAX_HOLD_DOWN_MS: u64 = 60_000;
 
 /// Whether a vote says nothing about a target that is up, and so is not stored.
 pub(super) fn is_implicit(opinion: &LocalHealth) -> bool {
-    opinion.up && opinion.weight_percent.is_none()
+    opinion.up && opinion.weight_percent.is_none() && opinion.full.is_none()
 }
 
 impl Verdict {

@@ -125,9 +125,10 @@ impl Health {
 }
 
 impl Context<'_> {
-    /// The vote of a node's current incarnation.
+    /// The vote of a node's current incarnation, unless that is undecided.
     fn vote_of<'a>(&self, node: NodeId, verdict: &'a Verdict) -> Option<&'a Vote> {
         let incarnation = self.nodes.get(&node)?.incarnation?;
-        verdict.votes.get(&node).filter(|vote| vote.incarnation == incarnation)
+        let vote = verdict.votes.get(&node)?;
+        (vote.incarnation == incarnation && !vote.opinion.undecided).then_some(vote)
     }
 }

@@ -1,6 +1,7 @@
 //! The writer of a Backend with `singleWriter`: epochs, leases and switchovers.
 
 mod edits;
+mod full;
 mod votes;
 
 use std::net::SocketAddr;
