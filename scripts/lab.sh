@@ -32,7 +32,8 @@ install_clients() {
   local client
   # Debian 12 has an OpenSSH without PerSourcePenalties.
   OPENSSH_BIN=$(dirname "$(scripts/conda.sh sshd openssh=9.9p1)")
-  export OPENSSH_BIN
+  VALKEY_SERVER=$(scripts/conda.sh valkey-server valkey-server=9.1.0)
+  export OPENSSH_BIN VALKEY_SERVER
   for client in aioquic pebble gateway-api; do
     "scripts/$client.sh" >/dev/null
   done

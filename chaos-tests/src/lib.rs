@@ -42,6 +42,7 @@ pub mod nginx;
 pub mod page;
 pub mod patroni;
 pub mod pebble;
+pub mod pgbouncer;
 pub mod podman;
 pub mod postfix;
 pub mod postgres;

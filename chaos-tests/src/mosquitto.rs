@@ -28,6 +28,11 @@ pub struct Mosquitto {
 impl Mosquitto {
     /// Serves on a port of `address`.
     pub fn start(address: Ipv4Addr, port: u16) -> Mosquitto {
+        Mosquitto::start_with(address, port, "")
+    }
+
+    /// [`Mosquitto::start`] with further lines of its configuration.
+    pub fn start_with(address: Ipv4Addr, port: u16, settings: &str) -> Mosquitto {
         let folder = tempfile::tempdir().expect("a temporary directory can be made");
         let passwords = folder.path().join("passwords");
         program::must(
@@ -39,7 +44,7 @@ impl Mosquitto {
         std::fs::set_permissions(&passwords, PermissionsExt::from_mode(0o600)).expect("its mode can be set");
         let configuration = folder.path().join("mosquitto.conf");
         let text = format!(
-            "listener {port} {address}\nallow_anonymous false\npassword_file {}\n",
+            "listener {port} {address}\nallow_anonymous false\npassword_file {}\n{settings}\n",
             passwords.display()
         );
         std::fs::write(&configuration, text).expect("the configuration can be written");

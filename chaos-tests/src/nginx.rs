@@ -74,7 +74,8 @@ impl Nginx {
         )
     }
 
-    /// Serves on `address` with these options of `listen`, and these directives in its `server` block.
+    /// Serves on `address` with these options of `listen`, and these directives in its `server` block. They may use the zone
+    /// `one_per_minute` of `limit_req`.
     pub fn serving(address: SocketAddr, option: &str, directives: &str) -> Nginx {
         let folder = tempfile::tempdir().expect("a temporary directory can be made");
         Nginx::start_in(folder, address, option, directives)
@@ -88,7 +89,7 @@ impl Nginx {
             .concat();
         let text = format!(
             "daemon off;\nmaster_process off;\npid {path}/nginx.pid;\nerror_log stderr;\nevents {{ worker_connections 4096; }}\nhttp {{\n\
-             {temporary}  access_log off;\n  server {{\n    listen {address} {option};\n    \
+             {temporary}  access_log off;\n  limit_req_zone $server_port zone=one_per_minute:32k rate=1r/m;\n  server {{\n    listen {address} {option};\n    \
              {directives}\n  }}\n}}\n"
         );
         std::fs::write(&file, text).expect("the configuration can be written");

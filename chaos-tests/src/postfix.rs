@@ -1,4 +1,4 @@
-//! A real Postfix that requires the PROXY protocol. It needs root, and delivers no mail.
+//! A real Postfix. It needs root, and delivers no mail.
 
 use std::fs::{self, Permissions};
 use std::net::{SocketAddr, TcpStream};
@@ -18,8 +18,14 @@ pub struct Postfix {
 }
 
 impl Postfix {
-    /// Serves SMTP on `address`.
+    /// Serves SMTP on `address`, and requires the PROXY protocol.
     pub fn start(address: SocketAddr) -> Postfix {
+        let settings = "smtpd_client_connection_count_limit = 0\nsmtpd_upstream_proxy_protocol = haproxy";
+        Postfix::start_with(address, settings)
+    }
+
+    /// Serves SMTP on `address`, with further lines of `main.cf`.
+    pub fn start_with(address: SocketAddr, settings: &str) -> Postfix {
         let folder = tempfile::tempdir().expect("a temporary directory can be made");
         fs::set_permissions(folder.path(), Permissions::from_mode(0o755)).expect("our own directory");
         let path = folder.path().display().to_string();
@@ -31,10 +37,11 @@ impl Postfix {
         let main = format!(
             "compatibility_level = 3.6\nqueue_directory = {path}/queue\ndata_directory = {path}/data\n\
              myhostname = mail.example.test\nmaillog_file = /dev/stdout\ninet_protocols = all\nalias_maps =\n\
-             local_recipient_maps =\nsmtpd_peername_lookup = no\nsmtpd_client_connection_count_limit = 0\n\
-             smtpd_upstream_proxy_protocol = haproxy\n"
+             local_recipient_maps =\nsmtpd_peername_lookup = no\n{settings}\n"
         );
-        let services = format!("{address} inet n - n - - smtpd\npostlog unix-dgram n - n - 1 postlogd\n");
+        let services = format!(
+            "{address} inet n - n - - smtpd\nanvil unix - - n - 1 anvil\npostlog unix-dgram n - n - 1 postlogd\n"
+        );
         for (name, text) in [("main.cf", main), ("master.cf", services)] {
             fs::write(folder.path().join(name), text).expect("the configuration can be written");
         }

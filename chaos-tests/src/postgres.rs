@@ -1,7 +1,7 @@
 //! A real PostgreSQL server and its clients.
 
 use std::io::Write;
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, ChildStdin, Command, Output, Stdio};
 
@@ -174,6 +174,24 @@ impl Postgres {
     /// Starts a server that has ended, and waits until it responds.
     pub fn start_again(&mut self) {
         self.server = self.clients.start_server(&self.arguments, self.address);
+    }
+
+    /// [`Postgres::start_again`] for a server that will admit no login.
+    pub fn start_again_without_waiting(&mut self) {
+        self.server = Process::start("env", &self.arguments);
+    }
+
+    /// The process that accepts connections.
+    pub fn pid(&self) -> u32 {
+        self.server.pid()
+    }
+
+    /// Opens a connection that occupies a slot of `max_connections`, by beginning a login that it never completes.
+    pub fn occupy_slot(&self) -> TcpStream {
+        let mut stream = TcpStream::connect(self.address).expect("PostgreSQL listens");
+        let startup = b"\0\0\0\x17\0\x03\0\0user\0postgres\0\0";
+        stream.write_all(startup).expect("the startup message can be sent");
+        stream
     }
 
     /// The listening address.

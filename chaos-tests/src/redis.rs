@@ -1,6 +1,7 @@
 //! A real Redis that asks for a password.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
 
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -17,28 +18,34 @@ pub struct Redis {
     address: SocketAddr,
     /// Dropped before its working directory.
     server: Process,
+    arguments: Vec<String>,
     _folder: TempDir,
 }
 
 impl Redis {
     /// Serves on a port of `address`.
     pub fn start(address: Ipv4Addr, port: u16) -> Redis {
-        Redis::start_as(address, port, false)
+        Redis::start_program(&program::find("redis-server"), address, port)
+    }
+
+    /// [`Redis::start`] with a compatible server, such as Valkey.
+    pub fn start_program(server: &Path, address: Ipv4Addr, port: u16) -> Redis {
+        Redis::start_as(server, address, port, false)
     }
 
     /// A Sentinel that monitors nothing yet.
     pub fn start_sentinel(address: Ipv4Addr, port: u16) -> Redis {
-        Redis::start_as(address, port, true)
+        Redis::start_as(&program::find("redis-server"), address, port, true)
     }
 
-    fn start_as(address: Ipv4Addr, port: u16, is_sentinel: bool) -> Redis {
+    fn start_as(server: &Path, address: Ipv4Addr, port: u16, is_sentinel: bool) -> Redis {
         let folder = tempfile::tempdir().expect("a temporary directory can be made");
         // A Sentinel keeps its state in its configuration file.
         let file = folder.path().join("redis.conf");
         std::fs::write(&file, "").expect("a new file");
         unprivileged::own(folder.path());
         let mut arguments = unprivileged::arguments(folder.path());
-        arguments.push(program::find("redis-server").display().to_string());
+        arguments.push(server.display().to_string());
         if is_sentinel {
             arguments.extend([file.display().to_string(), "--sentinel".to_owned()]);
         }
@@ -50,7 +57,7 @@ impl Redis {
             ("--save", String::new()),
         ];
         arguments.extend(options.into_iter().flat_map(|(name, value)| [name.to_owned(), value]));
-        let mut server = Process::start("setpriv", arguments);
+        let mut server = Process::start("setpriv", &arguments);
         let address = SocketAddr::from((address, port));
         wait::until("Redis answers", || {
             assert!(server.exited().is_none(), "Redis ended:\n{}", server.tail());
@@ -59,8 +66,15 @@ impl Redis {
         Redis {
             address,
             server,
+            arguments,
             _folder: folder,
         }
+    }
+
+    /// Starts a server that has ended with further options, and does not wait until it has loaded its data.
+    pub fn start_again(&mut self, options: &[&str]) {
+        let arguments = self.arguments.iter().map(String::as_str);
+        self.server = Process::start("setpriv", arguments.chain(options.iter().copied()));
     }
 
     /// The listening address.

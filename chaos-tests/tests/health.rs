@@ -7,5 +7,6 @@ pub(crate) mod lost_servers;
 pub(crate) mod lost_udp_servers;
 mod name_server_order;
 mod names;
+mod server_states;
 mod system_resolver;
 pub(crate) mod verdicts;

@@ -94,6 +94,63 @@ fn writes_reach_only_the_postgresql_primary() {
 }
 
 #[test]
+fn a_full_postgresql_stays_the_writer_and_keeps_its_transactions() {
+    const TRANSACTIONS: usize = 30;
+    let cluster = Cluster::start();
+    let primary = Postgres::start(cluster.addresses().endpoint(0));
+    let address = primary.address();
+    let setup = "create role monitor login password 'secret'; create table writes (n int)";
+    primary.psql(address, setup).expect("a role and a table");
+    let standby = primary.start_standby(cluster.addresses().endpoint(1));
+    let login = json!({"username": "monitor", "password": "secret"});
+    let listener = expose(&cluster, "postgresql", &login, [address, standby.address()]);
+    let epoch = writer(&cluster)["epoch"].clone();
+    let mut sessions = Vec::from_iter((0..TRANSACTIONS).map(|_| primary.psql_session(listener)));
+    for session in &mut sessions {
+        session.send("begin; insert into writes values (1);");
+    }
+    wait::until_equal("the open transactions", &Ok(TRANSACTIONS.to_string()), || {
+        primary.psql(address, "select count(backend_xid) from pg_stat_activity")
+    });
+
+    let mut pool = Vec::from_iter((TRANSACTIONS..100).map(|_| primary.occupy_slot()));
+    let answers = |node| cluster.sample(&[node], "guideway_health_checks_total", &[("result", "full")]);
+    wait::until("each node has been refused more often than takes a server down", || {
+        let counts = [0, 1, 2].map(answers);
+        counts
+            .iter()
+            .all(|count| *count > 3.5)
+            .then_some(())
+            .ok_or(format!("{counts:?}"))
+    });
+    let cli = CommandLine::new(cluster.kubeconfig());
+    let status = cli.must("status --check").out;
+    assert!(status.contains("EndpointFull"), "{status}");
+    // The new check has never passed, and must not count as failing.
+    cluster.api(0).apply(&manifest::check_secret("other", &login));
+    cli.must("expose db --check-secret other --no-wait");
+    wait::until("each node finds it full with the new check", || {
+        let nodes = healths::of(&cluster, 0, "db", address)?["status"]["nodes"].to_string();
+        (nodes.matches("is full").count() == 3).then_some(()).ok_or(nodes)
+    });
+
+    for mut session in sessions {
+        session.send("commit;");
+        assert_eq!(session.finish().as_deref(), Ok(""));
+    }
+    pool.clear();
+    wait::until("the problem ends", || {
+        let status = cli.must("status").out;
+        (!status.contains("EndpointFull")).then_some(()).ok_or(status)
+    });
+    assert_eq!(
+        primary.psql(listener, "select count(*) from writes"),
+        Ok(TRANSACTIONS.to_string())
+    );
+    assert_eq!(writer(&cluster)["epoch"], epoch);
+}
+
+#[test]
 fn the_postgresql_check_uses_tls_and_names_a_missing_or_wrong_login() {
     let cluster = Cluster::start_single();
     let (server, cli) = (
