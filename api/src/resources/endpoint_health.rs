@@ -216,7 +216,7 @@ impl Row<'_> {
             route_kind: self.route.kind.info().name.into(),
             endpoint: self.watched.endpoint,
             check: HealthCheck {
-                kind: check.probe.as_str().into(),
+                kind: check.type_name().into(),
                 target: match check.probe {
                     Probe::Agent => self.watched.agent_target(),
                     _ => active.then(|| self.watched.target()),

@@ -37,7 +37,7 @@ pub struct HealthSpec {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct HealthCheck {
-    /// Type of the health check.
+    /// Type of the health check; HTTPS for an HTTP check over TLS.
     #[serde(rename = "type")]
     pub kind: Cow<'static, str>,
     /// address:port that probes are sent to.

@@ -402,7 +402,7 @@ impl Inner {
 }
 
 fn log(watched: &CheckTarget, opinion: Option<LocalHealth>) {
-    let (endpoint, check) = (watched.endpoint, watched.check.probe.as_str());
+    let (endpoint, check) = (watched.endpoint, watched.check.type_name());
     match opinion {
         Some(LocalHealth { up: true, .. }) => {
             tracing::info!(%endpoint, check, "health check passed: endpoint is UP on this node")
@@ -416,7 +416,7 @@ fn log(watched: &CheckTarget, opinion: Option<LocalHealth>) {
 
 fn log_full(watched: &CheckTarget, reason: Option<&str>) {
     let endpoint = watched.endpoint;
-    let check = watched.check.probe.as_str();
+    let check = watched.check.type_name();
     match reason {
         Some(reason) => tracing::warn!(%endpoint, check, reason, "endpoint is full, and keeps its health status"),
         None => tracing::info!(%endpoint, check, "endpoint is no longer full"),

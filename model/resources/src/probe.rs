@@ -63,6 +63,14 @@ impl Check {
         }
     }
 
+    /// The type of the check in the API and in messages.
+    pub fn type_name(&self) -> &'static str {
+        match &self.probe {
+            Probe::Http(_) if self.options.tls.is_some() => "HTTPS",
+            probe => probe.as_str(),
+        }
+    }
+
     /// The name of the Secret that the probe logs in with.
     pub fn login_secret(&self) -> Option<&String> {
         match &self.probe {
@@ -149,7 +157,7 @@ pub enum Probe {
 }
 
 impl Probe {
-    /// The label in metrics and in the API.
+    /// The label in metrics.
     pub fn as_str(&self) -> &'static str {
         match self {
             Probe::Tcp(_) | Probe::Steps(_) => "TCP",

@@ -241,7 +241,7 @@ fn is_isolated(
 fn failing(down: &BTreeMap<CheckTarget, LocalHealth>, checked: usize) -> String {
     let mut kinds: BTreeMap<&str, usize> = BTreeMap::new();
     for watched in down.keys() {
-        *kinds.entry(watched.check.probe.as_str()).or_default() += 1;
+        *kinds.entry(watched.check.type_name()).or_default() += 1;
     }
     if kinds.is_empty() {
         return String::new();

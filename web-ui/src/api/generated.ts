@@ -5600,7 +5600,7 @@ export interface components {
                 endpoint?: string;
                 /** @description The health check that every node runs. A Passive check has only a type. */
                 check?: {
-                    /** @description Type of the health check. */
+                    /** @description Type of the health check; HTTPS for an HTTP check over TLS. */
                     type?: string;
                     /** @description address:port that probes are sent to. */
                     target?: string;

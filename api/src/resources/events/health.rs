@@ -13,7 +13,7 @@ use crate::rest::user_events::about;
 /// the check get none.
 pub(super) fn changed(state: &State, time: UnixMillis, watched: &CheckTarget, reason: Option<&str>) -> Vec<Value> {
     let endpoint = watched.endpoint;
-    let check = watched.check.probe.as_str();
+    let check = watched.check.type_name();
     let (kind, label, message) = match reason {
         Some(reason) => (
             EventType::Warning,

@@ -110,6 +110,8 @@ pub(crate) fn https_and_grpc_checks(cluster: &Cluster) {
         *active,
         json!({"type": "HTTP", "http": {"path": "/version"}, "tls": {}})
     );
+    let health = healths::of(cluster, 0, "etcd", grpcs).expect("it is checked");
+    assert_eq!(health["spec"]["check"]["type"], "HTTPS");
 }
 
 pub(crate) fn steps_find_the_redis_primary_with_a_password_from_a_secret(cluster: &Cluster) {
