@@ -72,8 +72,6 @@ pub(crate) enum Computed {
     PacketTrace,
     /// Applies several objects atomically.
     ChangeSet,
-    /// A service's objects as one.
-    ExposedService,
     /// The settings in force for an object, with their sources.
     EffectivePolicy,
     /// One entry of the list of problems.
@@ -178,7 +176,7 @@ const TRAFFIC_STATS: Resource = computed(
     &[],
 );
 
-const COMPUTED: [Resource; 30] = [
+const COMPUTED: [Resource; 29] = [
     Resource {
         group: "apiextensions.k8s.io",
         version: "v1",
@@ -237,13 +235,6 @@ const COMPUTED: [Resource; 30] = [
         ..computed(Computed::PacketTrace, "PacketTrace", "packettraces", "packettrace", &[])
     },
     computed(
-        Computed::ExposedService,
-        "ExposedService",
-        "exposedservices",
-        "exposedservice",
-        &["exposed"],
-    ),
-    computed(
         Computed::EffectivePolicy,
         "EffectivePolicy",
         "effectivepolicies",
@@ -253,7 +244,7 @@ const COMPUTED: [Resource; 30] = [
     computed(Computed::Problem, "Problem", "problems", "problem", &[]),
     computed(Computed::Server, "Server", "servers", "server", &[]),
     computed(Computed::Switchover, "Switchover", "switchovers", "switchover", &[]),
-    computed(Computed::ChangeSet, "ChangeSet", "changesets", "changeset", &[]),
+    Resource::CHANGE_SET,
     Resource {
         namespaced: false,
         ..computed(Computed::Revision, "Revision", "revisions", "revision", &[])
@@ -335,14 +326,6 @@ const WATCH_VERBS: &[Verb] = &[Verb::Get, Verb::List, Verb::Watch];
 const GROUP_VERBS: &[Verb] = &[Verb::List, Verb::Watch];
 const LIST_VERBS: &[Verb] = &[Verb::List];
 const REVIEW_VERBS: &[Verb] = &[Verb::Create];
-const SERVICE_VERBS: &[Verb] = &[
-    Verb::Create,
-    Verb::Delete,
-    Verb::Get,
-    Verb::List,
-    Verb::Patch,
-    Verb::Watch,
-];
 const SESSION_VERBS: &[Verb] = &[Verb::Delete, Verb::DeleteCollection, Verb::Get, Verb::List, Verb::Watch];
 
 /// Verbs of the subresource `drain` of a Server.
@@ -352,6 +335,12 @@ pub(crate) const DRAIN_VERBS: &[Verb] = &[Verb::Delete, Verb::Get, Verb::Update]
 pub(crate) const STATUS_VERBS: &[Verb] = &[Verb::Get, Verb::Patch, Verb::Update];
 
 impl Resource {
+    /// Several writes as one.
+    pub(crate) const CHANGE_SET: Resource = computed(Computed::ChangeSet, "ChangeSet", "changesets", "changeset", &[]);
+
+    /// The statistics, whose permission also covers other counts of sessions.
+    pub(crate) const TRAFFIC_STATS: Resource = TRAFFIC_STATS;
+
     /// Every resource, grouped by API group.
     pub(crate) fn all() -> impl Iterator<Item = Resource> {
         Kind::all().map(Resource::stored).chain(COMPUTED)
@@ -406,7 +395,6 @@ impl Resource {
             Source::Computed(Computed::Certificate) => READ_VERBS,
             Source::Computed(Computed::TrafficStats | Computed::ClosedSession) => READ_VERBS,
             Source::Computed(Computed::AuditRecord) => LIST_VERBS,
-            Source::Computed(Computed::ExposedService) => SERVICE_VERBS,
             Source::Computed(Computed::EffectivePolicy) => &[Verb::Get],
             Source::Computed(Computed::Revision) => READ_VERBS,
             Source::Computed(Computed::Rollback | Computed::Confirmation | Computed::RolloutReview) => REVIEW_VERBS,
@@ -421,7 +409,9 @@ impl Resource {
     /// The resource whose permissions a request needs. A kind that only presents others has none of its own, so that existing roles cover it.
     pub(crate) fn authorized_as(&self) -> Resource {
         match self.source {
-            Source::Computed(Computed::ExposedService | Computed::EffectivePolicy) => Resource::stored(Kind::Gateway),
+            Source::Stored(Kind::ExposedService) | Source::Computed(Computed::EffectivePolicy) => {
+                Resource::stored(Kind::Gateway)
+            }
             Source::Computed(Computed::Problem) => TRAFFIC_STATS,
             Source::Computed(Computed::Server) => Resource {
                 plural: "pools",
@@ -437,6 +427,11 @@ impl Resource {
             (Source::Computed(Computed::Problem), "watch") => "list",
             _ => verb,
         }
+    }
+
+    /// Whether it is the kind ExposedService.
+    pub(crate) fn is_service(&self) -> bool {
+        self.source == Source::Stored(Kind::ExposedService)
     }
 
     /// Whether it has the subresource `drain`.
@@ -472,7 +467,7 @@ impl Resource {
     /// Whether a delete returns the object instead of a `Status`. This must match Kubernetes, because generated clients
     /// decode only one of the two.
     pub(crate) fn delete_returns_object(&self) -> bool {
-        (self.group.is_empty() && self.name == "Service") || self.source == Source::Computed(Computed::ExposedService)
+        (self.group.is_empty() && self.name == "Service") || self.is_service()
     }
 
     /// Whether strategic merge patch is supported. As in Kubernetes, only built-in groups support it.

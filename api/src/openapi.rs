@@ -7,6 +7,7 @@ mod computed;
 pub(crate) mod discovery;
 mod operations;
 mod schemas;
+mod services;
 pub(crate) mod v2;
 
 use std::collections::BTreeMap;

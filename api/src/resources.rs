@@ -12,7 +12,7 @@ mod custom_resources;
 mod effective_policies;
 mod endpoint_health;
 mod events;
-mod exposed_services;
+pub(crate) mod exposed_services;
 mod nodes;
 mod packet_traces;
 mod pins;

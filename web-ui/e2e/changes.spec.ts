@@ -231,7 +231,7 @@ test("a deletion shows its losses, and its countdown survives a reload", async (
   await inspect(page, "countdown");
   await open(page, "history");
   await page.reload();
-  await expect(page.getByRole("row", { name: "unconfirmed" })).toContainText("TCPRoute deleted/app");
+  await expect(page.getByRole("row", { name: "unconfirmed" })).toContainText("ExposedService deleted/app");
   await button(page, /^Roll back revision/).click();
   await submit(page, "Roll back");
   await expect(page.getByRole("timer")).toBeHidden();

@@ -91,7 +91,7 @@ test("the health page shows a single writer, and its loss", async ({ page }) => 
   server.close();
   await expect(cells).toContainText(["default/orders-db", "no endpoint is eligible", "1"]);
   await inspect(page, "single-writer");
-  demo.kubectl(["delete", "gateway/orders-db", "tcproute/orders-db", "backends.guideway.dev/orders-db"]);
+  demo.kubectl(["delete", "exposedservice", "orders-db"]);
 });
 
 test("the charts have history at the first load, also for a tenant", async ({ page }) => {
@@ -140,7 +140,7 @@ test("the form exposes a service, and refuses a taken name or port", async ({ pa
   await expect(submit).toBeDisabled();
 
   await name.fill("greeter");
-  await expect(page.getByRole("region", { name: "Diff" })).toHaveCount(3);
+  await expect(page.getByRole("region", { name: "Diff" })).toHaveText([/kind: ExposedService/]);
   await inspect(page, "expose");
   await submit.click();
   await expect(page.getByRole("article", { name: "TCPRoute default/greeter" })).toBeVisible();
@@ -150,7 +150,7 @@ test("the form exposes a service, and refuses a taken name or port", async ({ pa
   await name.fill("second");
   await page.getByLabel("Port", { exact: true }).fill(`${port}`);
   await page.getByLabel("Endpoints").fill(endpoint);
-  await expect(page.locator("main").getByRole("alert")).toContainText("gateway/second:");
+  await expect(page.locator("main").getByRole("alert")).toContainText("exposedservice/second:");
   await expect(submit).toBeDisabled();
 });
 
@@ -182,7 +182,7 @@ async function expectSameAsCommand(page: Page, fields: Record<string, string>, o
     (document) => document.toJS() as Stored,
   );
   expect(written).toMatchObject(wanted);
-  // The command takes the objects over without a conflict, and has nothing to change.
+  // The command has nothing to change.
   demo.guideway([...command, "--no-wait"]);
   expect(stored()).toMatchObject(written.map(({ metadata: { generation } }) => ({ metadata: { generation } })));
 }

@@ -58,9 +58,6 @@ test("add a service, run a canary and maintain a server", async ({ page }) => {
   await test.step("run a canary", async () => {
     await press(page, "Add a canary…");
     await page.getByLabel("Endpoints of the new version").fill(`${first} ${second}`);
-    await page.getByLabel("Name of its Backend").fill("demo");
-    await expect(page.getByRole("dialog").getByRole("alert")).toContainText("Backend default/demo exists already");
-    await page.getByLabel("Name of its Backend").fill("store-v2");
     await expect(page.getByRole("button", { name: "Start the canary" })).toBeEnabled();
     await page.screenshot({ path: "test-results/pages/canary.png" });
     expect(await violationsInBothThemes(page)).toEqual([]);
@@ -68,11 +65,12 @@ test("add a service, run a canary and maintain a server", async ({ page }) => {
     await expect(endpointRow(page, old)).toContainText("90.0 %");
     await expect.poll(() => greetings(port)).toEqual(["v1", "v2 a", "v2 b"]);
 
-    await press(page, "Weights of default/store");
-    await page.getByLabel("Weight of store", { exact: true }).fill("0");
+    await press(page, "Endpoint weights of store");
+    await page.getByRole("dialog").getByLabel(old, { exact: true }).fill("0");
     await submit(page, "Save weights");
     await expect.poll(() => greetings(port)).toEqual(["v2 a", "v2 b"]);
-    await press(page, "Remove store");
+    await press(page, "Remove a server from store");
+    await page.getByRole("radio", { name: old }).check();
     await submit(page, "Remove");
     await expect(endpointRow(page, old)).toBeHidden();
   });
@@ -89,7 +87,7 @@ test("add a service, run a canary and maintain a server", async ({ page }) => {
     await submit(page, "End the drain");
     await expect.poll(() => greetings(port)).toEqual(["v2 a", "v2 b"]);
 
-    await press(page, "Endpoint weights of store-v2");
+    await press(page, "Endpoint weights of store");
     await page.getByRole("dialog").getByLabel(second, { exact: true }).fill("3");
     await submit(page, "Save weights");
     await expect(endpointRow(page, second)).toContainText("75.0 %");

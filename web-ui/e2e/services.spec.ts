@@ -24,55 +24,96 @@ const show = (page: Page, hash: string) => page.goto(`${demo.dashboard}#/${hash}
 const press = (page: Page, name: string | RegExp) => page.getByRole("button", { name, exact: true }).click();
 const server = async (greeting: string) => `${host}:${portOf(await greeter(host, greeting))}`;
 const shot = (page: Page, name: string) => page.screenshot({ path: `test-results/pages/${name}.png` });
+const specOf = (name: string) => (JSON.parse(guideway(`get exposedservice ${name} -o json`)) as { spec: object }).spec;
 
 async function submit(page: Page, name: string): Promise<void> {
   await page.getByRole("dialog").getByRole("button", { name, exact: true }).click();
   await expect(page.getByRole("dialog")).toBeHidden();
 }
 
-test("a promoted canary outlasts the form, and one that is down is red", async ({ page }) => {
-  const [old, next, port] = [await server("v1"), await server("v2"), await freePort(host)];
+const greetings = async (port: number, count: number) =>
+  [...new Set(await Promise.all(Array.from({ length: count }, () => fetchTcp(host, port))))].sort();
+
+test("a canary is a server of the service, and one that is down takes no clients", async ({ page }) => {
+  const [old, next, added] = [await server("v1"), await server("v2"), await server("added")];
+  const [broken, port] = [`${host}:${await freePort(host)}`, await freePort(host)];
+  const row = (name: string) => page.getByRole("table", { name: "Endpoints" }).getByRole("row", { name });
+  const weight = (endpoint: string) => page.getByRole("dialog").getByLabel(endpoint, { exact: true });
+  const addCanary = async (endpoint: string) => {
+    await press(page, "Add a canary…");
+    await page.getByLabel("Endpoints of the new version").fill(endpoint);
+    await page.getByLabel("Share of new sessions").fill("30");
+    await submit(page, "Start the canary");
+    await expect(row(endpoint)).toBeVisible();
+  };
   guideway(`expose store --port ${port} --to ${old}`);
   await show(page, "services/default/store");
-  for (const [name, endpoint] of [
-    ["broken", `${host}:${await freePort(host)}`],
-    ["v2", next],
-  ] as const) {
-    await press(page, "Add a canary…");
-    await page.getByLabel("Name of its Backend").fill(name);
-    await page.getByLabel("Endpoints of the new version").fill(endpoint);
-    await page.keyboard.press("Enter");
-    await expect(page.getByRole("dialog")).toBeHidden();
-  }
-  await expect(page.getByRole("table", { name: "Endpoints" }).getByRole("row", { name: "broken" })).toContainText(
-    "down",
-  );
-  await press(page, "Weights of default/store");
-  for (const name of ["store", "v2"]) await page.getByLabel(`Weight of ${name}`, { exact: true }).fill("0");
-  await expect(page.getByTestId("blast")).toContainText("this change stops traffic");
-  await expect(page.getByRole("button", { name: "Save weights" })).toBeInViewport({ ratio: 1 });
+  await addCanary(broken);
+  await expect(row(broken)).toContainText("down");
+  expect(await greetings(port, 50)).toEqual(["v1"]);
   await shot(page, "down-canary");
-  await page.getByLabel("Weight of v2").fill("1");
-  await page.getByLabel("Weight of broken").fill("0");
+
+  await addCanary(next);
+  await press(page, "Endpoint weights of store");
+  for (const endpoint of [old, broken]) await weight(endpoint).fill("0");
+  await weight(next).fill("1");
   await submit(page, "Save weights");
-  await expect(page.getByRole("table", { name: "Endpoints" }).getByRole("row", { name: old })).toContainText(
-    "weight 0",
-  );
+  await expect(row(old)).toContainText("weight 0");
   await expect(page.getByLabel(`Endpoint ${old}`, { exact: true })).toContainText("weight 0");
   await shot(page, "promoted");
-  await press(page, "Health check of default/store");
-  await expect(page.getByLabel("Applies to")).toHaveValue("Backend default/v2");
 
-  await show(page, "expose");
-  await page.getByLabel("Name", { exact: true }).fill("store");
-  await press(page, "Load its settings");
+  await page.getByRole("link", { name: "Edit", exact: true }).click();
+  await page.getByLabel("Endpoints", { exact: true }).fill([old, broken, next, added].join("\n"));
   await page.getByLabel("Other backend settings").fill("loadBalancer: {type: RoundRobin}");
   await page.getByLabel("Other client settings").fill("connection: {connectionLimit: {value: 50}}");
   await expect(page.getByRole("button", { name: "Expose", exact: true })).toBeEnabled();
   await shot(page, "form");
   await press(page, "Expose");
   await expect(page.getByRole("table", { name: "Settings in force" })).toContainText(/50.*RoundRobin|RoundRobin.*50/s);
-  expect(await Promise.all([1, 2, 3, 4].map(() => fetchTcp(host, port)))).toEqual(["v2", "v2", "v2", "v2"]);
+  await expect.poll(() => greetings(port, 20)).toEqual(["added", "v2"]);
+
+  guideway("delete exposedservice store");
+  expect(guideway("get backends -o name")).not.toContain("store");
+});
+
+test("a canary of a service with two ports gets both", async ({ page }) => {
+  const ports = [await freePort(host), await freePort(host)];
+  const [old, next] = ["200", "201"].map((last) => host.replace(/\d+$/, last));
+  guideway(`expose ports --address ${host} --port ${ports.join(",")} --to ${old} --check none --no-wait`);
+  await show(page, "services/default/ports");
+  await press(page, "Add a canary…");
+  await page.getByLabel("Endpoints of the new version").fill(`${next}`);
+  await submit(page, "Start the canary");
+  expect(specOf("ports")).toMatchObject({ endpoints: [old, next], weights: { [`${old}`]: 9 } });
+});
+
+test("the form clears what a dialog has set, and shows every error", async ({ page }) => {
+  const port = await freePort(host);
+  guideway(`expose cleared --port ${port} --to ${await server("open")}`);
+  const before = specOf("cleared");
+  await show(page, "services/default/cleared");
+  await press(page, "ACL of default/cleared");
+  await page.getByLabel("Default action").selectOption("Deny");
+  await page.getByLabel("Allowed clients").fill("192.0.2.0/24");
+  await submit(page, "Save");
+  await press(page, "Health check of default/cleared");
+  await page.getByLabel("Active check").selectOption("HTTP");
+  await submit(page, "Save");
+  expect(specOf("cleared")).toMatchObject({ allow: ["192.0.2.0/24"], check: expect.stringMatching(/^http/) });
+
+  await page.getByRole("link", { name: "Edit", exact: true }).click();
+  await expect(page.getByLabel("Allowed clients")).toHaveValue("192.0.2.0/24");
+  await page.getByLabel("Allowed clients").fill("");
+  await page.getByLabel("Health check", { exact: true }).selectOption("");
+  await press(page, "Expose");
+  await expect.poll(() => specOf("cleared")).toEqual(before);
+  await expect.poll(() => fetchTcp(host, port).catch(() => "")).toBe("open");
+
+  await show(page, "expose");
+  await page.getByLabel("Name", { exact: true }).fill("mail");
+  await page.getByLabel("Port", { exact: true }).fill("25");
+  await page.getByLabel("Endpoints", { exact: true }).fill(`${host}:25`);
+  await expect(page.getByRole("main")).toContainText(/port 25/);
 });
 
 test("the form makes a redirect, a terminated site and a PROXY header", async ({ page }) => {
@@ -82,7 +123,9 @@ test("the form makes a redirect, a terminated site and a PROXY header", async ({
   await page.getByLabel("Port", { exact: true }).fill(`${port}`);
   await page.getByLabel("Redirect to HTTPS").selectOption("yes");
   await press(page, "Expose");
-  await expect(page.getByRole("heading", { level: 1, name: "Gateways" })).toBeVisible();
+  await expect(page.getByRole("article", { name: "Redirect default/http" })).toBeVisible();
+  await show(page, "services");
+  await expect(page.getByRole("table", { name: "Redirects" })).toContainText("default/http");
   await expect
     .poll(
       async () =>
@@ -211,9 +254,10 @@ test("Apply YAML takes every kind, and goes on after an undo", async ({ page }) 
   };
   await show(page, "apply");
   await editor.fill(JSON.stringify({ apiVersion: "v1", kind: "List", items: [quota, service] }));
-  await press(page, "Apply 4 objects");
+  await press(page, "Apply 2 objects");
   await expect(page.getByText(/applied\. The change is in effect/)).toBeVisible();
 
+  guideway("delete exposedservice listed --cascade=orphan");
   await show(page, "apply?kind=TCPRoute&name=listed&namespace=default");
   await expect(editor).toHaveValue(/^kind: TCPRoute/m);
   const original = await editor.inputValue();

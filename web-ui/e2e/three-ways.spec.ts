@@ -129,5 +129,5 @@ test("the command line, curl and the browser give the same export and the same p
       if (revision) demo.guideway(["confirm", `${revision}`]);
     }
   }
-  expect([...exports]).toEqual([expect.stringContaining(`port: ${dead.split(":")[1]}`)]);
+  expect([...exports]).toEqual([expect.stringContaining(`db-2=${dead}`)]);
 });

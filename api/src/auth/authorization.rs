@@ -10,7 +10,7 @@ use guideway_resources::{Kind, Object};
 use guideway_state::State;
 use guideway_state::rbac::{self, Attributes, GrantRefusal, ResourceAttributes, authorize};
 
-use crate::catalog::{Computed, Resource, Source, Verb};
+use crate::catalog::{Resource, Source, Verb};
 use crate::context::Server;
 use crate::http::errors;
 use crate::http::query::Parameters;
@@ -69,15 +69,15 @@ pub(crate) fn check_in(state: &State, target: &Target, verb: &str, name: &str) -
     let attributes = Attributes::resource(verb, on);
     if authorize(state, &target.caller.user, &attributes).allowed
         || (writes_drain && can_write_drains(state, target, verb))
-        || can_patch_service(state, target, verb)
+        || can_change_service(state, target, verb)
     {
         return Ok(());
     }
     Err(forbidden(&target.resource, name, &target.caller, &attributes))
 }
 
-/// Whether a caller may patch an ExposedService through its Backend. Each object that changes is authorized too.
-fn can_patch_service(state: &State, target: &Target, verb: &str) -> bool {
+/// Whether a caller may change an ExposedService through its Backend. Each part that changes is authorized too.
+fn can_change_service(state: &State, target: &Target, verb: &str) -> bool {
     let on = ResourceAttributes {
         group: "guideway.dev",
         resource: "backends",
@@ -85,8 +85,8 @@ fn can_patch_service(state: &State, target: &Target, verb: &str) -> bool {
         name: target.name.as_deref().unwrap_or_default(),
         ..ResourceAttributes::default()
     };
-    target.resource.source == Source::Computed(Computed::ExposedService)
-        && verb == Verb::Patch.as_str()
+    target.resource.is_service()
+        && [Verb::Patch, Verb::Update].map(Verb::as_str).contains(&verb)
         && authorize(state, &target.caller.user, &Attributes::resource(verb, on)).allowed
 }
 

@@ -23,7 +23,7 @@ pub(crate) fn of(resource: &Resource, verb: Verb) -> impl Iterator<Item = &'stat
         Source::Computed(Computed::SessionGroup) if selects => &[SESSION, SESSION_GROUPS],
         Source::Computed(Computed::ClosedSession) if selects => &[PERIOD],
         Source::Computed(Computed::TrafficStats) => &[TRAFFIC_STATS],
-        Source::Computed(Computed::ExposedService) if verb.writes() => &[CONFIRM_WITHIN, NAME_FLAGS],
+        Source::Stored(_) if resource.is_service() && verb.writes() => &[CONFIRM_WITHIN, NAME_FLAGS],
         Source::Computed(Computed::Server) if !selects => &[WAIT],
         Source::Computed(_) | Source::Stored(_) => &[],
     };

@@ -1,15 +1,21 @@
 //! Query parameters of list, watch and write requests, read once into types.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use axum::extract::Query;
 use axum::http::header::USER_AGENT;
 use axum::http::{HeaderMap, Uri};
+use guideway_expose::Naming;
+use guideway_resources::duration;
 use guideway_resources::meta::ObjectMeta;
 use guideway_resources::object::FieldValidation;
+use serde_json::Value;
 
 use crate::catalog::selector::Selector;
 use crate::http::status::Status;
+
+const CONFIRM_WITHIN: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(24 * 3600);
 
 /// A request's query parameters. The first value of a repeated name wins.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -92,6 +98,30 @@ pub(crate) struct WriteParameters {
     pub(crate) field_manager: Option<String>,
     /// Whether an apply takes fields from other managers.
     pub(crate) force: bool,
+    /// The parameters that only an ExposedService takes.
+    pub(crate) service: ServiceOptions,
+}
+
+/// The options of a write to an ExposedService.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ServiceOptions {
+    /// `confirmWithin`
+    pub(crate) confirm_within_ms: Option<u64>,
+    /// `nameFlags`
+    pub(crate) naming: Naming,
+    /// Whether a delete leaves the parts as plain objects.
+    pub(crate) orphans: bool,
+}
+
+/// Parses `confirmWithin` into milliseconds.
+pub(crate) fn confirm_within_ms(value: &Value) -> Result<Option<u64>, String> {
+    if value.is_null() {
+        return Ok(None);
+    }
+    match value.as_str().and_then(duration::parse) {
+        Some(within) if CONFIRM_WITHIN.contains(&within) => Ok(u64::try_from(within.as_millis()).ok()),
+        _ => Err(format!("{value}: must be a duration from 1s to 24h, such as \"2m\"")),
+    }
 }
 
 impl Parameters {
@@ -255,6 +285,20 @@ impl Parameters {
             writer: writer(self, headers)?,
             field_manager: field_manager(self)?,
             force: self.flag("force")?,
+            service: self.service_options()?,
+        })
+    }
+
+    /// The options of a write to an ExposedService. Other kinds refuse their parameters.
+    pub(crate) fn service_options(&self) -> Result<ServiceOptions, Status> {
+        let within = confirm_within_ms(&Value::from(self.get("confirmWithin")));
+        Ok(ServiceOptions {
+            confirm_within_ms: within.map_err(|rule| Status::bad_request(format!("confirmWithin: {rule}")))?,
+            naming: match self.flag("nameFlags")? {
+                true => Naming::Flags,
+                false => Naming::Fields,
+            },
+            orphans: false,
         })
     }
 

@@ -24,6 +24,8 @@ struct Fields {
     details: Details,
     continue_token: Option<String>,
     allow: Option<String>,
+    /// Whether it is a conflict that trying again does not resolve.
+    is_collision: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -51,6 +53,7 @@ impl Status {
             details: Details::default(),
             continue_token: None,
             allow: None,
+            is_collision: false,
         }))
     }
 
@@ -147,7 +150,9 @@ impl Status {
 
     /// 409: a service would collide with what the cluster already has.
     pub(crate) fn collision(message: impl Into<String>) -> Status {
-        Status::new(StatusCode::CONFLICT, "Conflict", message)
+        let mut status = Status::new(StatusCode::CONFLICT, "Conflict", message);
+        status.0.is_collision = true;
+        status
     }
 
     /// 409: an apply would change fields of other managers; each is a cause, as kubectl prints them.
@@ -344,6 +349,9 @@ impl Status {
 
     /// Prefixes the message and field paths with a location in the request body.
     pub(crate) fn within(mut self, part: &str) -> Status {
+        if part.is_empty() {
+            return self;
+        }
         let fields = &mut *self.0;
         if fields.details.causes.is_empty() {
             fields.details.causes.push(StatusCause {
@@ -396,14 +404,9 @@ impl Status {
         }
     }
 
-    /// Whether the reason is `Conflict`.
+    /// Whether the reason is `Conflict`, and a write on the current state may succeed.
     pub(crate) fn is_conflict(&self) -> bool {
-        self.0.reason == "Conflict"
-    }
-
-    /// Whether a server-side apply conflicts with another field manager.
-    pub(crate) fn is_field_conflict(&self) -> bool {
-        (self.0.details.causes.iter()).any(|cause| cause.reason == "FieldManagerConflict")
+        self.0.reason == "Conflict" && !self.0.is_collision
     }
 
     /// Whether the name was taken.

@@ -87,7 +87,6 @@ fn body(source: Computed) -> Value {
         Computed::PacketTrace => create_only::<types::packet_trace::TraceSpec, types::packet_trace::TraceStatus>(
             "Follows one client's traffic on every node, without its payload. Create-only; not stored.",
         ),
-        Computed::ExposedService => derived::<types::exposed_service::ServiceBody>(),
         Computed::Server => derived::<types::server::ServerBody>(),
         Computed::Problem => derived::<types::problem::ProblemBody>(),
         Computed::Revision => derived::<revision::RevisionBody>(),

@@ -5,7 +5,7 @@ mod names;
 use serde_json::{Map, Value, json};
 
 use crate::catalog::parameters::{self, Parameter};
-use crate::catalog::{Computed, DRAIN_VERBS, Resource, STATUS_VERBS, Source, Verb};
+use crate::catalog::{DRAIN_VERBS, Resource, STATUS_VERBS, Verb};
 use crate::openapi::computed::derived;
 use crate::openapi::schemas::component_name;
 use crate::resources::types::server::DrainOptions;
@@ -144,7 +144,7 @@ impl Operations<'_> {
     }
 
     fn request_content(&self, verb: Verb, object: &Value) -> Option<Map<String, Value>> {
-        let content = |types: &[&str], schema: &Value| {
+        let content = |types: &[&str], schema: &Value| -> Map<String, Value> {
             types
                 .iter()
                 .map(|media_type| ((*media_type).to_owned(), json!({ "schema": schema })))
@@ -152,8 +152,12 @@ impl Operations<'_> {
         };
         match verb {
             Verb::Create | Verb::Update => Some(content(&["application/json", "application/yaml"], object)),
-            Verb::Patch if self.resource.source == Source::Computed(Computed::ExposedService) => {
-                Some(content(&[patch::MERGE_PATCH, "application/json"], object))
+            Verb::Patch if self.resource.is_service() => {
+                let mut types = content(&[patch::MERGE_PATCH, patch::PLAIN_JSON], object);
+                for (media_type, schema) in content(patch::content_types(self.resource), &json!({})) {
+                    types.entry(media_type).or_insert(schema);
+                }
+                Some(types)
             }
             Verb::Patch => Some(content(patch::content_types(self.resource), &json!({}))),
             Verb::Delete | Verb::DeleteCollection => Some(content(&["application/json"], &json!({ "type": "object" }))),

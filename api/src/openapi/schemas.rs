@@ -28,6 +28,9 @@ pub(super) fn add(resource: &Resource, version: &str, schemas: &mut Map<String, 
         Source::Computed(source) => schemas.extend(computed::schemas(resource, source)),
     }
     let name = component_name(resource, version);
+    if resource.is_service() {
+        super::services::add_transient_fields(&name, schemas);
+    }
     if resource.supports_strategic_merge() {
         mark_merging(schemas, &name, fields_of(resource));
     }

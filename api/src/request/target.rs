@@ -34,6 +34,18 @@ pub(crate) struct Target {
 }
 
 impl Target {
+    /// The target of the same caller for a stored object.
+    pub(crate) fn of(&self, key: &ObjectKey) -> Target {
+        let resource = Resource::stored(key.kind);
+        Target {
+            resource,
+            version: resource.version,
+            namespace: resource.namespaced.then(|| key.namespace.clone()),
+            name: Some(key.name.clone()),
+            ..self.clone()
+        }
+    }
+
     /// Reads the part of a path after group and version, such as `namespaces/shop/services/web/status`.
     pub(crate) fn parse(group: &str, version: &str, rest: &str) -> Result<Target, Status> {
         let segments: Vec<&str> = rest.trim_end_matches('/').split('/').collect();

@@ -2,6 +2,8 @@
 //! `application/json;as=Table;v=v1;g=meta.k8s.io`.
 
 use axum::http::HeaderMap;
+use guideway_resources::Kind;
+use guideway_resources::name::Name;
 use serde_json::{Map, Value, json};
 
 use crate::catalog::api_version;
@@ -9,8 +11,8 @@ use crate::http::negotiate;
 use crate::http::negotiate::Form;
 use crate::http::query::Parameters;
 use crate::http::status::Status;
-use crate::request::table;
 use crate::request::target::Target;
+use crate::request::{service_status, table};
 
 /// A representation and its `includeObject` option.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,6 +56,7 @@ impl View {
 
     /// Renders a watch event's object. Only the first table has column definitions.
     pub(crate) fn event(self, target: &Target, object: Value, first: bool) -> Value {
+        let object = self.with_status(target, object);
         match self.form {
             Form::Object => object,
             Form::Metadata => metadata_of(object),
@@ -68,6 +71,7 @@ impl View {
 
     /// One object of a list.
     pub(crate) fn item(self, target: &Target, object: Value) -> Value {
+        let object = self.with_status(target, object);
         match self.form {
             Form::Object => object,
             Form::Metadata => metadata_of(object),
@@ -94,6 +98,21 @@ impl View {
             }),
             Form::Table(version) => table_json(version, metadata, Some(table::columns(resource)), items),
         }
+    }
+
+    /// Gives an ExposedService its current status, unless it has one. A bookmark has no `spec`.
+    fn with_status(self, target: &Target, mut object: Value) -> Value {
+        let is_shown = target.resource.is_service() && !matches!(self.form, Form::Metadata);
+        if is_shown
+            && object.get("spec").is_some()
+            && object.get("status").is_none()
+            && let Some(state) = target.current.state()
+        {
+            let text = |field: &str| object["metadata"][field].as_str().unwrap_or_default();
+            let key = Name::new(text("namespace"), text("name")).key(Kind::ExposedService);
+            object["status"] = json!(service_status::of(&state, &key));
+        }
+        object
     }
 
     fn row(self, target: &Target, mut object: Value) -> Value {

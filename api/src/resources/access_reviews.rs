@@ -108,8 +108,8 @@ fn decision(
                 .map(|served| served.authorized_as());
             let (needed, verb) = match (served, action.verb.as_str()) {
                 // A change to a service is authorized for each object that it writes, and most write its Backend.
-                (Some(served), "patch") if served.plural == "exposedservices" => {
-                    (Resource::all().find(|stored| stored.plural == "backends"), "patch")
+                (Some(served), verb @ ("patch" | "update")) if served.is_service() => {
+                    (Resource::all().find(|stored| stored.plural == "backends"), verb)
                 }
                 (Some(served), verb) => (needed, served.authorized_verb(verb)),
                 (None, verb) => (needed, verb),

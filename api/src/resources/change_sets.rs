@@ -1,29 +1,28 @@
 //! `ChangeSet` of `guideway.dev/v1alpha1`: applies several objects atomically. Create-only and not stored.
 
-pub(super) mod commit;
-mod leftovers;
 mod services;
-mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::Response;
+use guideway_resources::meta::Uid;
+use guideway_resources::object::FieldValidation;
 use guideway_resources::validation::{Cause, CauseReason};
-use guideway_resources::{Kind, Object, ObjectKey, duration};
+use guideway_resources::{Kind, Object, ObjectKey, parts};
 use guideway_state::command::Part;
+use guideway_state::history::Action;
 use guideway_state::{Command, Proposal, State};
 use serde::Deserialize;
 use serde_json::Value;
 
-use self::commit::{Commit, Purpose, Written};
 use crate::auth::authorization;
 use crate::catalog::{Resource, Source, Verb};
 use crate::context::Server;
 use crate::http::body::Payload;
 use crate::http::metrics;
-use crate::http::query::{Freshness, WriteParameters};
+use crate::http::query::{Freshness, ServiceOptions, WriteParameters, confirm_within_ms};
 use crate::http::status::Status;
 use crate::ownership::Takeover;
 use crate::request::target::Target;
@@ -31,20 +30,17 @@ use crate::resources::create_only::Received;
 use crate::resources::types::change_set::{AppliedObject, ApplyResult, ChangeSetSpec, ChangeSetStatus, OBJECT_NAMES};
 use crate::resources::types::{RawObject, from_json};
 use crate::rest::apply::Request;
+use crate::rest::commit::{Commit, Done, MAX_OBJECTS, Purpose, Role, Written, status};
 use crate::rest::decode;
 use crate::rest::patch::MAX_ATTEMPTS;
+use crate::rest::services::{check_readable, with_collapsed};
 use crate::rest::write::stored;
-
-/// Maximum objects in a set; more get 422. Every node applies them while other writes wait.
-const MAX_OBJECTS: usize = 15_000;
 
 /// Maximum deletions in a set: as many as a rollback can restore.
 const MAX_DELETIONS: usize = MAX_OBJECTS;
 
 /// A longer name in [`OBJECT_NAMES`] is cut, because every warning of its object repeats it.
 const MAX_NAME_BYTES: usize = 1024;
-
-const CONFIRM_WITHIN_MS: RangeInclusive<u64> = 1000..=24 * 3600 * 1000;
 
 /// One object that is to be applied or deleted.
 struct Item {
@@ -56,18 +52,8 @@ struct Item {
     manifest: Option<Value>,
     /// Whether the item before it deletes the same object.
     is_recreated: bool,
-    origin: Origin,
-}
-
-/// Where an item comes from, which decides its field manager and its authorization.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Origin {
-    /// A manifest of the caller.
-    Manifest,
-    /// An ExposedService. The caller needs the permission only for the objects that change.
-    Service,
-    /// A request that was authorized as a whole.
-    Authorized,
+    /// Whether it stands for another request, which was authorized as a whole.
+    is_authorized: bool,
 }
 
 /// The planned write for one item.
@@ -88,11 +74,10 @@ pub(crate) async fn create(
     let mut received = Received::read::<ChangeSetSpec>(target, parameters, payload)?;
     // The response has the resulting objects instead of the spec.
     let spec = received.body.as_object_mut().and_then(|body| body.shift_remove("spec"));
-    let mut spec: ChangeSetSpec = from_json(&spec.unwrap_or_default());
+    let spec: ChangeSetSpec = from_json(&spec.unwrap_or_default());
     let names = object_names(&received.body).map_err(|cause| received.invalid(vec![cause]))?;
-    let expansion = services::expand(server, target, &mut spec, names).await?;
-    let mut set = Set::read(target, spec).map_err(|cause| received.invalid(vec![expansion.locate(cause)]))?;
-    expansion.relabel(&mut set.items);
+    let set = Set::read_named(target, spec, names).map_err(|cause| received.invalid(vec![cause]))?;
+    services::check_size(&set.items)?;
     let (status, warnings) = submit(server, target, parameters, &set).await?;
     received.warnings.extend(warnings);
     Ok(received.respond(status))
@@ -121,19 +106,21 @@ pub(super) struct Set {
     items: Vec<Item>,
     takeover: Takeover,
     confirm_within_ms: Option<u64>,
-    /// Whether a dry run of it warns of its impact.
-    pub(super) estimates_impact: bool,
 }
 
 impl Set {
     pub(super) fn read(target: &Target, spec: ChangeSetSpec) -> Result<Set, Cause> {
+        Set::read_named(target, spec, Vec::new())
+    }
+
+    /// `names` are what the caller calls the first objects.
+    fn read_named(target: &Target, spec: ChangeSetSpec, names: Vec<String>) -> Result<Set, Cause> {
         let takeover = takeover(&spec)?;
-        let (items, confirm_within_ms) = read(target, spec)?;
+        let (items, confirm_within_ms) = read(target, spec, names)?;
         Ok(Set {
             items,
             takeover,
             confirm_within_ms,
-            estimates_impact: true,
         })
     }
 
@@ -143,60 +130,78 @@ impl Set {
         self
     }
 
-    /// Marks the objects as those of an ExposedService.
-    pub(super) fn of_service(mut self) -> Set {
-        (self.items.iter_mut()).for_each(|item| item.origin = Origin::Service);
-        self
-    }
-
     /// Skips the authorization of the objects, because the request that they stand for has had its own.
     pub(super) fn already_authorized(mut self) -> Set {
-        (self.items.iter_mut()).for_each(|item| item.origin = Origin::Authorized);
+        (self.items.iter_mut()).for_each(|item| item.is_authorized = true);
         self
     }
 }
 
-/// Authorizes and applies a set. Returns the status and the warnings.
+/// Authorizes and applies a set, retrying on conflicts. Returns the status and the warnings.
 pub(super) async fn submit(
     server: &Server,
     target: &Target,
     parameters: &WriteParameters,
     set: &Set,
 ) -> Result<(ChangeSetStatus, Vec<String>), Status> {
-    let (items, confirm_within_ms) = (&set.items, set.confirm_within_ms);
     let parameters = WriteParameters {
         field_manager: Some(parameters.field_manager.clone().unwrap_or(parameters.writer.clone())),
         ..parameters.clone()
     };
-    // A service has one field manager, whether it comes from a file, a flag or a form. A file takes over from its long form.
-    let of_services = WriteParameters {
-        field_manager: Some(guideway_expose::MANAGER.to_owned()),
-        ..parameters.clone()
-    };
-    let mut requests = Vec::with_capacity(items.len());
-    for item in items {
-        let own = if item.origin == Origin::Service {
-            &of_services
-        } else {
-            &parameters
+    let mut requests = Vec::with_capacity(set.items.len());
+    for item in &set.items {
+        item.authorize(server).map_err(|status| status.within(&item.path))?;
+        // A service is parsed only once it is known to differ.
+        let request = match item.is_service() {
+            true => None,
+            false => item
+                .request(&parameters, &set.takeover)
+                .map_err(|status| status.within(&item.path))?,
         };
-        let mut request = (item.request(server, own)).map_err(|status| status.within(&item.path))?;
-        if let Some(request) = &mut request {
-            request.takeover.clone_from(&set.takeover);
-            request.is_authorized = item.origin == Origin::Authorized;
-            if own.field_manager != parameters.field_manager {
-                request.takeover.force_managers.extend(parameters.field_manager.clone());
-            }
-        }
         requests.push(request);
     }
     let commit = Commit {
         caller: &target.caller,
         dry_run: parameters.dry_run,
-        estimates_impact: set.estimates_impact,
-        purpose: Purpose::Change { confirm_within_ms },
+        estimates_impact: true,
+        purpose: Purpose::Change {
+            confirm_within_ms: set.confirm_within_ms,
+        },
+        service: ServiceOptions::default(),
     };
-    apply(server, items, &requests, commit).await
+    let services = Vec::from_iter(set.items.iter().filter(|item| item.is_service()).map(Item::key));
+    for attempt in 0..MAX_ATTEMPTS {
+        // Writes have version preconditions, so the first attempt can use the local state. A rejection or a no-op needs a
+        // linearizable read, and so does a service or a part, since other objects depend on it.
+        let is_local = attempt == 0 && !set.items.iter().any(Item::may_concern_service);
+        let freshness = if is_local {
+            Freshness::Local
+        } else {
+            Freshness::Linearizable
+        };
+        let state = server.state(freshness).await?;
+        let with_services = with_collapsed(&state, &services);
+        let writes = set.items.iter().zip(&requests).map(|(item, request)| {
+            let write = match item.is_service() {
+                true => item.write_service(server, &with_services, &parameters, &set.takeover),
+                false => item.write(server, &state, request.as_ref()),
+            };
+            write.map_err(|status| status.within(&item.path))
+        });
+        let writes = match writes.collect::<Result<Vec<Write>, Status>>() {
+            Err(status) if !is_local => return Err(status),
+            Ok(writes) if !is_local || writes.iter().any(|write| write.result != ApplyResult::Unchanged) => writes,
+            Ok(_) | Err(_) => continue,
+        };
+        match apply(server, &state, set, writes, commit).await {
+            Err(status) if status.is_conflict() || status.is_already_exists() => {}
+            result => return result,
+        }
+    }
+    Err(Status::too_many_requests(format!(
+        "some of these objects were modified concurrently {MAX_ATTEMPTS} times during the apply; nothing was written, try \
+         again"
+    )))
 }
 
 fn takeover(spec: &ChangeSetSpec) -> Result<Takeover, Cause> {
@@ -217,13 +222,14 @@ fn takeover(spec: &ChangeSetSpec) -> Result<Takeover, Cause> {
 }
 
 /// Returns the items, deletions last, and `confirmWithin` in milliseconds.
-fn read(set: &Target, spec: ChangeSetSpec) -> Result<(Vec<Item>, Option<u64>), Cause> {
+fn read(set: &Target, spec: ChangeSetSpec, names: Vec<String>) -> Result<(Vec<Item>, Option<u64>), Cause> {
     let error = |field: &str, reason, message: &str| Cause {
         field: format!("spec.{field}"),
         reason,
         message: message.to_owned(),
     };
     let mut items = Vec::new();
+    let mut names = names.into_iter();
     for (field, list, limit) in [
         ("objects", spec.objects, MAX_OBJECTS),
         ("deletions", spec.deletions, MAX_DELETIONS),
@@ -246,12 +252,10 @@ fn read(set: &Target, spec: ChangeSetSpec) -> Result<(Vec<Item>, Option<u64>), C
             return Err(error(field, CauseReason::FieldValueTooMany, &message));
         }
         for (number, manifest) in manifests.into_iter().enumerate() {
-            items.push(Item::read(
-                set,
-                format!("spec.{field}[{number}]"),
-                manifest,
-                field == "deletions",
-            )?);
+            let deletes = field == "deletions";
+            let name = if deletes { None } else { names.next() };
+            let path = name.unwrap_or_else(|| format!("spec.{field}[{number}]"));
+            items.push(Item::read(set, path, manifest, deletes)?);
         }
     }
     if items.is_empty() {
@@ -262,19 +266,9 @@ fn read(set: &Target, spec: ChangeSetSpec) -> Result<(Vec<Item>, Option<u64>), C
         ));
     }
     check_unique(&items)?;
-    let items = with_recreations(items);
-    let within = spec.confirm_within.as_str().and_then(duration::parse);
-    let within_ms = within.and_then(|within| u64::try_from(within.as_millis()).ok());
-    match within_ms.filter(|ms| CONFIRM_WITHIN_MS.contains(ms)) {
-        None if !spec.confirm_within.is_null() => {
-            let message = format!(
-                "{}: must be a duration from 1s to 24h, such as \"2m\"",
-                spec.confirm_within
-            );
-            Err(error("confirmWithin", CauseReason::FieldValueInvalid, &message))
-        }
-        within_ms => Ok((items, within_ms)),
-    }
+    let within_ms = confirm_within_ms(&spec.confirm_within);
+    let within_ms = within_ms.map_err(|rule| error("confirmWithin", CauseReason::FieldValueInvalid, &rule))?;
+    Ok((with_recreations(items), within_ms))
 }
 
 /// Rejects duplicate objects, whose meaning would be ambiguous.
@@ -362,25 +356,77 @@ impl Item {
             kind,
             manifest: (!deletes).then_some(manifest),
             is_recreated: false,
-            origin: Origin::Manifest,
+            is_authorized: false,
         })
     }
 
-    /// Authorizes the item and parses it as an apply request; `None` for a deletion.
-    fn request<'a>(&'a self, server: &Server, parameters: &'a WriteParameters) -> Result<Option<Request<'a>>, Status> {
-        let verb = match (self.origin, &self.manifest) {
-            (Origin::Authorized, _) => None,
-            (_, None) => Some(Verb::Delete),
-            (Origin::Manifest, Some(_)) => Some(Verb::Patch),
-            (Origin::Service, Some(_)) => Some(Verb::Get),
+    fn is_service(&self) -> bool {
+        self.kind == Kind::ExposedService
+    }
+
+    fn may_concern_service(&self) -> bool {
+        let has_label = |manifest: &Value| manifest["metadata"]["labels"].get(parts::LABEL).is_some();
+        self.is_service() || (parts::KINDS.contains(&self.kind) && self.manifest.as_ref().is_none_or(has_label))
+    }
+
+    /// A service needs the permission to change it only if it changes.
+    fn authorize(&self, server: &Server) -> Result<(), Status> {
+        let verb = match &self.manifest {
+            _ if self.is_authorized => return Ok(()),
+            None => Verb::Delete,
+            Some(_) if self.is_service() => Verb::Get,
+            Some(_) => Verb::Patch,
         };
-        if let Some(verb) = verb {
-            authorization::check_verb(server, &self.target, verb.as_str(), self.target.name())?;
-        }
+        authorization::check_verb(server, &self.target, verb.as_str(), self.target.name())
+    }
+
+    /// Parses the item as an apply request; `None` for a deletion.
+    fn request<'a>(
+        &'a self,
+        parameters: &'a WriteParameters,
+        takeover: &Takeover,
+    ) -> Result<Option<Request<'a>>, Status> {
         let Some(manifest) = self.manifest.clone() else {
             return Ok(None);
         };
-        Request::read(&self.target, self.kind, parameters, (manifest, Vec::new())).map(Some)
+        let mut request = Request::read(&self.target, self.kind, parameters, (manifest, Vec::new()))?;
+        request.takeover.clone_from(takeover);
+        request.is_authorized = self.is_authorized;
+        Ok(Some(request))
+    }
+
+    /// Like [`Item::write`] for a service. It is complete in a file, so it replaces the `spec` that any other way has written.
+    fn write_service(
+        &self,
+        server: &Server,
+        state: &State,
+        parameters: &WriteParameters,
+        takeover: &Takeover,
+    ) -> Result<Write, Status> {
+        let key = self.key();
+        let before = state.get(&key).filter(|_| !self.is_recreated);
+        before.map_or(Ok(()), |before| check_readable(state, &self.target, before))?;
+        match (&self.manifest, before) {
+            (Some(manifest), Some(before)) if services::is_stored(manifest, before) => {
+                return Ok(Write::unchanged(before));
+            }
+            // The objects with a service's label can be deleted together, even if they do not amount to one.
+            (None, None) if !state.parts_of(&key).is_empty() => return Ok(Write::deletion(key, None)),
+            _ => {}
+        }
+        let strict = WriteParameters {
+            fields: FieldValidation::Strict,
+            force: true,
+            ..parameters.clone()
+        };
+        let write = self.write(server, state, self.request(&strict, takeover)?.as_ref())?;
+        if let (Command::Replace { object, .. }, Some(before)) = (&write.command, before) {
+            if Action::between(Some(before), Some(object)).is_none() {
+                return Ok(Write::unchanged(before));
+            }
+            authorization::check_in(state, &self.target, Verb::Patch.as_str(), self.target.name())?;
+        }
+        Ok(write)
     }
 
     /// Plans the item's command against a state, and checks for privilege escalation.
@@ -388,15 +434,7 @@ impl Item {
         let Some(request) = request else {
             let key = self.target.key(self.kind);
             let uid = Some(stored(state, &self.target, &key)?.meta().uid.clone());
-            return Ok(Write {
-                command: Command::Delete {
-                    key,
-                    expected: None,
-                    uid,
-                },
-                result: ApplyResult::Deleted,
-                warnings: Vec::new(),
-            });
+            return Ok(Write::deletion(key, uid));
         };
         let prefixed = |warnings: &[String]| warnings.iter().map(|text| format!("{}: {text}", self.path)).collect();
         let without = self.is_recreated.then(|| {
@@ -405,23 +443,11 @@ impl Item {
         });
         let Some(mut planned) = request.planned(server, without.as_ref().unwrap_or(state))? else {
             let object = stored(state, &self.target, &self.target.key(self.kind))?;
-            let meta = object.meta();
-            // A no-op replace keeps the object's version as a precondition of the set, without changing it.
-            let command = Command::Replace {
-                part: Part::Main,
-                expected: Some(meta.resource_version),
-                uid: Some(meta.uid.clone()),
-                object: object.clone(),
-            };
             return Ok(Write {
-                command,
-                result: ApplyResult::Unchanged,
                 warnings: prefixed(&request.warnings),
+                ..Write::unchanged(object)
             });
         };
-        if self.origin == Origin::Service {
-            authorization::check_in(state, &self.target, Verb::Patch.as_str(), self.target.name())?;
-        }
         if let Command::Create { object, .. } | Command::Replace { object, .. } = &planned.command {
             authorization::check_grant(state, &self.target, object)?;
         }
@@ -437,6 +463,35 @@ impl Item {
     }
 }
 
+impl Write {
+    /// A no-op replace keeps the object's version as a precondition of the set, without changing it.
+    fn unchanged(stored: &Object) -> Write {
+        let meta = stored.meta();
+        Write {
+            command: Command::Replace {
+                part: Part::Main,
+                expected: Some(meta.resource_version),
+                uid: Some(meta.uid.clone()),
+                object: stored.clone(),
+            },
+            result: ApplyResult::Unchanged,
+            warnings: Vec::new(),
+        }
+    }
+
+    fn deletion(key: ObjectKey, uid: Option<Uid>) -> Write {
+        Write {
+            command: Command::Delete {
+                key,
+                expected: None,
+                uid,
+            },
+            result: ApplyResult::Deleted,
+            warnings: Vec::new(),
+        }
+    }
+}
+
 /// A copy of the state after a command. If it is refused, the commit reports that.
 fn applied(state: &State, command: Command) -> State {
     let (mut after, time) = (state.clone(), state.time());
@@ -444,106 +499,88 @@ fn applied(state: &State, command: Command) -> State {
     after
 }
 
-/// Admission warnings for each object, given the state and the rest of the set.
-fn admission_warnings(state: &State, items: &[Item], writes: &[Write]) -> Vec<String> {
-    let objects = writes.iter().filter_map(|write| match &write.command {
-        Command::Create { object, .. } | Command::Replace { object, .. } => Some(object),
-        _ => None,
-    });
-    let objects: Vec<&Object> = objects.collect();
-    let of_item = |(item, warnings): (&Item, Vec<String>)| -> Vec<String> {
-        warnings
-            .into_iter()
-            .map(|text| format!("{}: {text}", item.path))
-            .collect()
-    };
-    let applied = items.iter().filter(|item| item.manifest.is_some());
-    applied
-        .zip(state.warnings_for_all(&objects))
-        .flat_map(of_item)
-        .collect()
+/// Admission warnings for each object that the caller has written, given the state and the rest of the set.
+fn admission_warnings(state: &State, items: &[Item], written: &Written) -> Vec<String> {
+    let kept = Vec::from_iter(written.done.iter().filter(|done| done.result != ApplyResult::Deleted));
+    let objects = Vec::from_iter(kept.iter().map(|done| &done.object));
+    let paths = BTreeMap::from_iter(items.iter().map(|item| (item.key(), &item.path)));
+    let mut warnings = Vec::new();
+    for (object, texts) in objects.iter().zip(state.warnings_for_all(&objects)) {
+        if let Some(path) = paths.get(&object.key()) {
+            warnings.extend(texts.into_iter().map(|text| format!("{path}: {text}")));
+        }
+    }
+    warnings
 }
 
-/// Applies the items, retrying on conflicts. Returns the status and the warnings.
+/// Commits the writes of a set's items. Returns the status and the warnings.
 async fn apply(
     server: &Server,
-    items: &[Item],
-    requests: &[Option<Request<'_>>],
+    state: &Arc<State>,
+    set: &Set,
+    writes: Vec<Write>,
     commit: Commit<'_>,
 ) -> Result<(ChangeSetStatus, Vec<String>), Status> {
-    for attempt in 0..MAX_ATTEMPTS {
-        // Writes have version preconditions, so the first attempt can use the local state. A rejection or a no-op needs
-        // a linearizable read.
-        let is_first = attempt == 0;
-        let freshness = if is_first {
-            Freshness::Local
-        } else {
-            Freshness::Linearizable
-        };
-        let state = server.state(freshness).await?;
-        let each = items.iter().zip(requests);
-        let writes = each.map(|(item, request)| {
-            let write = item.write(server, &state, request.as_ref());
-            write.map_err(|status| status.within(&item.path))
-        });
-        let mut writes = match writes.collect::<Result<Vec<Write>, Status>>() {
-            Err(status) if !is_first => return Err(status),
-            Ok(writes) if !is_first || writes.iter().any(|write| write.result != ApplyResult::Unchanged) => writes,
-            Ok(_) | Err(_) => continue,
-        };
-        let (leftovers, kept) = leftovers::find(&state, items, &writes);
-        for item in &leftovers {
-            writes.push(item.write(server, &state, None)?);
-        }
-        let all = || items.iter().chain(&leftovers);
-        let results: Vec<ApplyResult> = writes.iter().map(|write| write.result).collect();
-        let mut warnings: Vec<String> = writes
-            .iter_mut()
-            .flat_map(|write| std::mem::take(&mut write.warnings))
-            .collect();
-        warnings.extend(kept.into_iter().chain(admission_warnings(&state, items, &writes)));
-        let mut written = if results.iter().all(|result| *result == ApplyResult::Unchanged) {
-            unchanged(&state, items)?
-        } else {
-            let commands = writes.into_iter().map(|write| write.command).collect();
-            let targets: Vec<(&str, &Target)> = all().map(|item| (item.path.as_str(), &item.target)).collect();
-            match commit.submit(server, &state, &targets, commands).await {
-                Err(status) if status.is_conflict() || status.is_already_exists() => continue,
-                result => result?,
+    let is_unchanged = writes.iter().all(|write| write.result == ApplyResult::Unchanged);
+    let (mut targets, mut commands, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
+    // The result of each item that is not committed. An unchanged service costs nothing more.
+    let mut skipped = Vec::new();
+    for (item, mut write) in set.items.iter().zip(writes) {
+        warnings.append(&mut write.warnings);
+        match write.command {
+            Command::Replace { object, .. }
+                if is_unchanged || (item.is_service() && write.result == ApplyResult::Unchanged) =>
+            {
+                skipped.push(Some(Done {
+                    role: Role::Requested,
+                    result: ApplyResult::Unchanged,
+                    object,
+                }));
             }
-        };
-        // Losses come first, because a response has room for only a few warnings.
-        warnings.splice(..0, written.warnings.drain(..));
-        let to_result = |((item, result), object): ((&Item, ApplyResult), &Object)| {
-            let object = match result {
-                // The permission to delete is not one to read.
-                ApplyResult::Deleted => status::reference(object, item.target.version),
-                _ => server.decrypted(object)?.encode(item.target.version),
-            };
-            Ok(AppliedObject {
-                result,
-                object: RawObject(object),
-            })
-        };
-        let each = all().zip(results).zip(&written.objects);
-        let objects = each.map(to_result).collect::<Result<_, Status>>()?;
-        let is_replacement = requests.iter().flatten().any(|request| request.takeover.replace);
-        let status = status::of(server, &state, (commit, is_replacement), written, objects).await;
-        return Ok((status, warnings));
+            command => {
+                skipped.push(None);
+                targets.push((item.path.as_str(), &item.target));
+                commands.push(command);
+            }
+        }
     }
-    Err(Status::too_many_requests(format!(
-        "some of these objects were modified concurrently {MAX_ATTEMPTS} times during the apply; nothing was written, try \
-         again"
-    )))
+    let mut written = match is_unchanged {
+        true => Written::default(),
+        false => commit.submit(server, state, &targets, commands).await?,
+    };
+    let (requested, derived): (Vec<Done>, Vec<Done>) =
+        written.done.into_iter().partition(|done| done.role == Role::Requested);
+    let mut requested = requested.into_iter();
+    written.done = skipped
+        .into_iter()
+        .filter_map(|done| done.or_else(|| requested.next()))
+        .collect();
+    written.done.extend(derived);
+    warnings.extend(admission_warnings(state, &set.items, &written));
+    // Losses come first, because a response has room for only a few warnings.
+    warnings.splice(..0, written.warnings.drain(..));
+    let objects = applied_objects(server, &set.items, &written)?;
+    let status = status::of(server, state, (commit, set.takeover.replace), &written, objects).await;
+    Ok((status, warnings))
 }
 
-/// The result when no item changes.
-fn unchanged(state: &State, items: &[Item]) -> Result<Written, Status> {
-    let objects = items
+/// The results of the items, and then those of the objects that go with a deleted service. A service stands for its parts.
+fn applied_objects(server: &Server, items: &[Item], written: &Written) -> Result<Vec<AppliedObject>, Status> {
+    let mut versions = items.iter().map(|item| item.target.version);
+    let shown = written
+        .done
         .iter()
-        .map(|item| stored(state, &item.target, &item.target.key(item.kind)).cloned());
-    Ok(Written {
-        objects: objects.collect::<Result<_, Status>>()?,
-        ..Written::default()
-    })
+        .filter(|done| matches!(done.role, Role::Requested | Role::Leftover));
+    let applied = shown.map(|done| {
+        let version = versions.next().unwrap_or(done.object.kind().info().version);
+        let object = match done.result {
+            ApplyResult::Deleted => done.encode(version),
+            _ => server.decrypted(&done.object)?.encode(version),
+        };
+        Ok(AppliedObject {
+            result: done.result,
+            object: RawObject(object),
+        })
+    });
+    applied.collect()
 }

@@ -20,8 +20,8 @@ use crate::http::status::Status;
 use crate::request::target::Target;
 use crate::resources::{
     access_reviews, audit_records, certificates, change_sets, closed_sessions, confirmations, custom_resources,
-    endpoint_health, events, exposed_services, nodes, pins, pools, problems, reviews, revisions, rollbacks, rollouts,
-    sessions, traffic_stats,
+    endpoint_health, events, nodes, pins, pools, problems, reviews, revisions, rollbacks, rollouts, sessions,
+    traffic_stats,
 };
 use crate::rest::delete::DeleteOptions;
 use crate::rest::list::list_metadata;
@@ -60,7 +60,6 @@ async fn find(server: &Server, target: &Target, source: Computed, parameters: &P
         Computed::CustomResourceDefinition => custom_resources::find(parameters),
         Computed::Node => nodes::find(server, target, parameters).await,
         Computed::Event => events::find(server, target, parameters).await,
-        Computed::ExposedService => exposed_services::find(server, target, parameters).await,
         Computed::Problem => problems::find(server, target, parameters).await,
         Computed::Server => super::servers::find(server, target, parameters).await,
         Computed::Pool => pools::find(server, target, parameters).await,
@@ -128,9 +127,6 @@ pub(crate) async fn handle(
                 .await?
                 .into_response(target)
                 .await
-        }
-        (Computed::ExposedService, _) => {
-            exposed_services::handle(server, target, verb, (parameters, &head.headers), &payload).await
         }
         (Computed::Session, Verb::Delete) => {
             let options = DeleteOptions::read(parameters, &payload)?;

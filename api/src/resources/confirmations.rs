@@ -18,7 +18,7 @@ use crate::http::query::{Freshness, WriteParameters};
 use crate::http::status::Status;
 use crate::request::target::Target;
 use crate::resources::create_only::Received;
-use crate::resources::rollbacks::{revision_number, target_of};
+use crate::resources::rollbacks::revision_number;
 use crate::resources::types::from_json;
 use crate::resources::types::revision::{ConfirmationSpec, ConfirmationStatus};
 
@@ -43,9 +43,8 @@ pub(crate) async fn create(
         .iter()
         .filter(|(number, _)| !is_author(&state, target, **number))
     {
-        let check = |key: &&ObjectKey| {
-            authorization::check_verb(server, &target_of(target, key), Verb::Update.as_str(), &key.name)
-        };
+        let check =
+            |key: &&ObjectKey| authorization::check_verb(server, &target.of(key), Verb::Update.as_str(), &key.name);
         // The error of the check would name an object that the caller may not see.
         keys.iter().try_for_each(check).map_err(|_| {
             Status::forbidden(format!(

@@ -16,8 +16,6 @@ use crate::http::query::Parameters;
 use crate::http::response;
 use crate::http::status::Status;
 use crate::request::target::Target;
-use crate::resources::exposed_services::own_objects;
-use crate::resources::rollbacks::target_of;
 use crate::resources::types::effective_policy::{EffectivePolicyBody, EffectivePolicyStatus, SettingInForce, summary};
 use crate::resources::types::{self, Metadata};
 
@@ -66,7 +64,11 @@ fn objects(state: &State, target: &Target) -> Result<Vec<ObjectKey>, Status> {
             ..target.key(kind)
         }],
         None if singular == "exposedservice" => {
-            Vec::from_iter(own_objects(state, target, name).into_iter().map(Object::key))
+            let service = ObjectKey {
+                name: name.to_owned(),
+                ..target.key(Kind::ExposedService)
+            };
+            Vec::from_iter(state.parts_of(&service).into_iter().map(Object::key))
         }
         None => {
             return Err(Status::bad_request(
@@ -83,7 +85,7 @@ fn objects(state: &State, target: &Target) -> Result<Vec<ObjectKey>, Status> {
 }
 
 fn may_get(state: &State, target: &Target, key: &ObjectKey) -> Result<(), Status> {
-    authorization::check_in(state, &target_of(target, key), Verb::Get.as_str(), &key.name)
+    authorization::check_in(state, &target.of(key), Verb::Get.as_str(), &key.name)
 }
 
 /// One row for each field and source.

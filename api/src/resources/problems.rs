@@ -5,6 +5,9 @@ use std::sync::Arc;
 use guideway_plan::Explanation;
 use guideway_plan::member::NodeView;
 use guideway_resources::meta::Timestamp;
+use guideway_resources::name::Name;
+use guideway_resources::{Kind, parts};
+use guideway_state::State;
 use guideway_state::problems::{self, Entry, Severity};
 use serde_json::Value;
 
@@ -60,7 +63,7 @@ pub(crate) async fn find(server: &Server, target: &Target, parameters: &Paramete
             .into_iter()
             .take(end)
             .skip(skipped)
-            .map(|entry| encode(target, entry))
+            .map(|entry| encode(&state, target, entry))
             .collect(),
         warnings: Vec::new(),
     })
@@ -153,7 +156,20 @@ fn decode_token(text: &str) -> Result<usize, Status> {
     })
 }
 
-fn encode(target: &Target, entry: Entry) -> Value {
+/// The name of the ExposedService whose part or listener has a problem.
+fn service_of(state: &State, entry: &Entry) -> Option<String> {
+    let (kind, name) = match entry.kind {
+        "Listener" => (Kind::Gateway, entry.name.split('/').next()?),
+        name => (
+            parts::KINDS.into_iter().find(|kind| kind.info().name == name)?,
+            entry.name.as_str(),
+        ),
+    };
+    let part = state.get(&Name::new(&entry.namespace, name).key(kind))?;
+    Some(parts::owner(part)?.name)
+}
+
+fn encode(state: &State, target: &Target, entry: Entry) -> Value {
     let revision = entry.revision.map(|number| format!(":{number}")).unwrap_or_default();
     let name = format!(
         "{}:{}:{}{revision}",
@@ -168,6 +184,7 @@ fn encode(target: &Target, entry: Entry) -> Value {
         ..Metadata::default()
     };
     let body = ProblemBody {
+        service: service_of(state, &entry),
         object: ProblemObject {
             kind: entry.kind.into(),
             namespace: entry.namespace,

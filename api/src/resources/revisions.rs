@@ -2,15 +2,16 @@
 
 pub(super) mod visibility;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::Response;
 use guideway_resources::meta::Timestamp;
 use guideway_resources::sealing::{self, Sealer};
-use guideway_resources::{Object, ObjectKey};
+use guideway_resources::{Kind, Object, ObjectKey};
 use guideway_state::State;
-use guideway_state::history::{Action, Revision, comparable_manifests, is_recorded, originals};
+use guideway_state::history::{Action, ObjectChange, Revision, comparable_manifests, is_recorded, originals};
 use serde_json::Value;
 
 use self::visibility::Visibility;
@@ -61,8 +62,7 @@ pub(crate) async fn list(server: &Server, target: &Target, parameters: &Paramete
                 token = Some(format!("{TOKEN_PREFIX}{}", revision.number));
                 break;
             }
-            let changes = changes.iter().map(|change| summary(&change.key, change.action));
-            items.push(encode(&state, &target, revision, changes.collect()));
+            items.push(encode(&state, &target, revision, summaries(&changes)));
         }
         let metadata = list_metadata(state.revision(), token.as_deref());
         target.view.list(&target, metadata, items).to_string()
@@ -97,8 +97,7 @@ fn detail(state: &State, target: &Target, since: Option<u64>, sealer: &dyn Seale
         return Err(not_found());
     }
     if revision.truncated && since.is_none() {
-        let changes = own.iter().map(|change| summary(&change.key, change.action));
-        return Ok(encode(state, target, revision, changes.collect()));
+        return Ok(encode(state, target, revision, summaries(&own)));
     }
     let (since, oldest) = (since.unwrap_or(number - 1), *history.restorable().start());
     if !(oldest..=number).contains(&since) {
@@ -117,7 +116,35 @@ fn detail(state: &State, target: &Target, since: Option<u64>, sealer: &dyn Seale
         let [before, after] = [before, after].map(|object| object.map(|object| decrypted_if_possible(object, sealer)));
         difference(key, before.as_ref(), after.as_ref())
     });
-    Ok(encode(state, target, revision, changes.collect()))
+    let mut changes = Vec::from_iter(changes);
+    without_parts(&mut changes);
+    Ok(encode(state, target, revision, changes))
+}
+
+/// Removes the changes to the parts of services whose own change is listed.
+pub(super) fn without_parts(changes: &mut Vec<ChangedObject>) {
+    let kind = Kind::ExposedService.info().name;
+    let services = changes.iter().filter(|change| change.kind == kind);
+    let services = BTreeSet::from_iter(services.map(|change| (change.namespace.clone(), change.name.clone())));
+    changes.retain(|change| {
+        let is_owned = |version: &RawObject| {
+            let mut owners = version.0["metadata"]["ownerReferences"]
+                .as_array()
+                .into_iter()
+                .flatten();
+            let owner = owners
+                .find(|owner| owner["kind"] == kind)
+                .and_then(|owner| owner["name"].as_str());
+            owner.is_some_and(|name| services.contains(&(change.namespace.clone(), name.to_owned())))
+        };
+        !change.before.iter().chain(&change.after).all(is_owned)
+    });
+}
+
+/// The changes without their manifests. A service stands for its parts.
+fn summaries(changes: &[&ObjectChange]) -> Vec<ChangedObject> {
+    let own = changes.iter().filter(|change| change.part_of.is_none());
+    own.map(|change| summary(&change.key, change.action)).collect()
 }
 
 /// The change between two decrypted versions of an object; `None` if they have the same configuration.

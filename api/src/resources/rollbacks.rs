@@ -11,24 +11,24 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::Response;
+use guideway_resources::Object;
 use guideway_resources::validation::{Cause, CauseReason};
-use guideway_resources::{Object, ObjectKey};
 use guideway_state::{Command, State};
 use serde_json::Value;
 
 use self::plan::{Plan, Request, Step};
 use crate::auth::authorization;
-use crate::catalog::{Resource, Verb};
+use crate::catalog::Verb;
 use crate::context::Server;
 use crate::http::blocking::blocking;
 use crate::http::body::Payload;
-use crate::http::query::{Freshness, WriteParameters};
+use crate::http::query::{Freshness, ServiceOptions, WriteParameters};
 use crate::http::status::Status;
 use crate::request::target::Target;
-use crate::resources::change_sets::commit::{Commit, Purpose};
 use crate::resources::create_only::Received;
 use crate::resources::types::from_json;
 use crate::resources::types::revision::{RollbackSpec, RollbackStatus};
+use crate::rest::commit::{Commit, Purpose};
 use crate::rest::patch::MAX_ATTEMPTS;
 
 /// Handles `POST`.
@@ -61,6 +61,7 @@ pub(crate) async fn create(
             dry_run: parameters.dry_run,
             estimates_impact: true,
             purpose: Purpose::Rollback((!keeps_later).then_some(status.to_revision)),
+            service: ServiceOptions::default(),
         };
         received.warnings = match execute(server, &state, target, steps, (&status, commit)).await {
             Err(status) if status.is_conflict() || status.is_already_exists() => continue,
@@ -120,7 +121,7 @@ async fn execute(
     }
     let mut authorized = Vec::with_capacity(steps.len());
     for Step { key, mut command } in steps {
-        let target = target_of(rollback, &key);
+        let target = rollback.of(&key);
         authorize(server, state, &target, &command)?;
         authorization::restrict_endpoints(state, &target, &mut command)?;
         let command = server.encrypted(command, state)?;
@@ -138,7 +139,7 @@ async fn execute(
         .await?
     };
     let label = format!("rollback to revision {}", status.to_revision);
-    let targets: Vec<Target> = steps.iter().map(|step| target_of(rollback, &step.key)).collect();
+    let targets: Vec<Target> = steps.iter().map(|step| rollback.of(&step.key)).collect();
     let items: Vec<(&str, &Target)> = targets.iter().map(|target| (label.as_str(), target)).collect();
     let commands = steps.into_iter().map(|step| step.command).collect();
     let written = commit.submit(server, state, &items, commands).await?;
@@ -168,15 +169,4 @@ fn authorize(server: &Server, state: &State, target: &Target, command: &Command)
     };
     authorization::check_verb(server, target, verb.as_str(), name)?;
     object.map_or(Ok(()), |object| authorization::check_grant(state, target, object))
-}
-
-pub(super) fn target_of(rollback: &Target, key: &ObjectKey) -> Target {
-    let resource = Resource::stored(key.kind);
-    Target {
-        resource,
-        version: resource.version,
-        namespace: resource.namespaced.then(|| key.namespace.clone()),
-        name: Some(key.name.clone()),
-        ..rollback.clone()
-    }
 }

@@ -11,8 +11,7 @@ use axum::body::Body;
 use axum::http::Response;
 use guideway_resources::validation::{Cause, CauseReason};
 use guideway_resources::{Kind, ObjectKey};
-use guideway_state::rbac::{Attributes, ResourceAttributes, authorize};
-use guideway_state::{State, serving};
+use guideway_state::serving;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -22,61 +21,13 @@ use crate::http::names::node_name;
 use crate::http::query::{Freshness, WriteParameters};
 use crate::http::status::Status;
 use crate::ports::RolloutQuery;
-use crate::request::caller::Caller;
 use crate::request::target::Target;
 use crate::resources::create_only::Received;
-use crate::resources::types::rollout::{RolloutObject, RolloutPhase, RolloutSpec, RolloutStatus};
-
-/// Objects in one review; more get 422. Of a change that affects more, routes with new endpoints are verified first.
-const MAX_OBJECTS: usize = 15_000;
+use crate::resources::types::rollout::{RolloutPhase, RolloutSpec, RolloutStatus};
+use crate::rest::commit::rollout::{MAX_OBJECTS, may_get};
 
 /// Messages in a status; the rest are counted.
 const MAX_MESSAGES: usize = 16;
-
-/// The review of the change at `index`. Without the states before and after it, every problem counts.
-pub(super) fn spec(index: u64, keys: &BTreeSet<ObjectKey>, states: Option<(&State, &State)>) -> RolloutSpec {
-    let object = |key: &ObjectKey| {
-        let endpoints = |state: &State| (serving::connect_targets(state, key), state.check_targets_of(key));
-        let mut known_problems = Vec::new();
-        if let Some((before, _)) = states {
-            let problems = serving::object_problems(before, key).into_iter();
-            let partial = problems.filter(|problem| !problem.is_down && !problem.is_observed);
-            known_problems.extend(partial.map(|problem| problem.reason));
-            known_problems.extend(
-                serving::diagnosed_causes(before, key)
-                    .iter()
-                    .map(|cause| cause.reason().to_owned()),
-            );
-        }
-        RolloutObject {
-            kind: key.kind.info().name.to_owned(),
-            namespace: key.namespace.clone(),
-            name: key.name.clone(),
-            probe: states.is_none_or(|(before, after)| endpoints(before) != endpoints(after)),
-            known_problems,
-        }
-    };
-    let mut objects: Vec<RolloutObject> = keys.iter().map(object).collect();
-    objects.sort_by_key(|object| !object.probe);
-    objects.truncate(MAX_OBJECTS);
-    RolloutSpec {
-        index,
-        objects,
-        skip_traffic: false,
-    }
-}
-
-pub(super) fn may_get(state: &State, caller: &Caller, object: &ObjectKey) -> bool {
-    let info = object.kind.info();
-    let on = ResourceAttributes {
-        group: info.group,
-        resource: info.plural,
-        subresource: "",
-        namespace: &object.namespace,
-        name: &object.name,
-    };
-    authorize(state, &caller.user, &Attributes::resource("get", on)).allowed
-}
 
 /// Handles `POST`.
 pub(crate) async fn create(
@@ -103,6 +54,9 @@ pub(crate) async fn create(
     }
     let _turn = server.queue_rollout(&target.caller).await;
     let (phase, mut messages) = review(server, &spec, &keys).await?;
+    // The parts of one service may fail for the same reason.
+    let mut seen = BTreeSet::new();
+    messages.retain(|message| seen.insert(message.clone()));
     if messages.len() > MAX_MESSAGES {
         let more = messages.split_off(MAX_MESSAGES).len();
         messages.push(format!("and {more} more"));
@@ -139,9 +93,13 @@ async fn review(
     let mut found = server.cluster.rollout(query(Vec::new())).await;
     // Read after the nodes have answered, so that it has their reports.
     let mut state = server.state(Freshness::Linearizable).await?;
-    let steps = keys
-        .iter()
-        .filter_map(|key| Some(format!("{key}: {}", serving::pending_step(&state, key)?)));
+    let steps = keys.iter().filter_map(|key| {
+        Some(format!(
+            "{}: {}",
+            state.subject_of(key),
+            serving::pending_step(&state, key)?
+        ))
+    });
     let mut pending: Vec<String> = steps.collect();
     if found.behind.is_empty() && pending.is_empty() && !spec.skip_traffic {
         let routes = keys.iter().cloned().zip(spec.objects.iter().map(|object| object.probe));
@@ -160,8 +118,8 @@ async fn review(
         let observations = Vec::from_iter(found.nodes.iter().filter_map(|node| node.get(position)));
         match verdict::of_object(&state, key, object, &observations) {
             verdict::Verdict::Serving => {}
-            verdict::Verdict::Pending(step) => pending.push(format!("{key}: {step}")),
-            verdict::Verdict::Failed(cause) => failures.push(format!("{key}: {cause}")),
+            verdict::Verdict::Pending(step) => pending.push(format!("{}: {step}", state.subject_of(key))),
+            verdict::Verdict::Failed(cause) => failures.push(format!("{}: {cause}", state.subject_of(key))),
         }
     }
     Ok(match (failures.is_empty(), pending.is_empty()) {

@@ -23,6 +23,7 @@ use crate::request::target::Target;
 use crate::rest::decode::{self, Preconditions};
 use crate::rest::managed_fields::{layout, set, take_managed_fields, too_large};
 use crate::rest::patch::{MAX_ATTEMPTS, without_status};
+use crate::rest::services;
 use crate::rest::write::{object_response, stored, submit, write_response};
 
 /// A validated apply request for one object.
@@ -31,10 +32,10 @@ pub(crate) struct Request<'a> {
     kind: Kind,
     part: Part,
     manager: &'a str,
-    parameters: &'a WriteParameters,
     config: Value,
     preconditions: Preconditions,
     pub(crate) takeover: Takeover,
+    force: bool,
     /// Whether it stands for another request, which was authorized as a whole.
     pub(crate) is_authorized: bool,
     /// Warnings to return even if nothing changes.
@@ -62,12 +63,12 @@ pub(crate) async fn apply(
     let key = target.key(kind);
     let _guard = server.lock_object(&key).await;
     for _ in 0..MAX_ATTEMPTS {
-        let state = server.state(Freshness::Linearizable).await?;
+        let state = services::state(server, target, Freshness::Linearizable).await?;
         let Some(planned) = request.planned(server, &state)? else {
             let before = server.decrypted(stored(&state, target, &key)?)?;
             return Ok(object_response(target, StatusCode::OK, &before, &request.warnings));
         };
-        match submit(server, target, planned.command, parameters.dry_run).await {
+        match submit(server, target, planned.command, parameters.dry_run, parameters.service).await {
             Err(status) if status.is_conflict() || status.is_already_exists() => {}
             result => return Ok(write_response(target, planned.code, &result?, planned.warnings)),
         }
@@ -94,6 +95,7 @@ impl<'a> Request<'a> {
             ));
         };
         decode::fill_from_path(target, &mut body)?;
+        services::check_body(target, &mut body)?;
         let sent = take_managed_fields(&mut body);
         if sent.is_some_and(|sent| sent.as_array().is_some_and(|entries| !entries.is_empty())) {
             return Err(Status::bad_request(
@@ -120,10 +122,10 @@ impl<'a> Request<'a> {
             kind,
             part,
             manager,
-            parameters,
             config: config.value,
             preconditions,
             takeover: Takeover::default(),
+            force: parameters.force,
             is_authorized: false,
             warnings,
         })
@@ -222,7 +224,7 @@ impl<'a> Request<'a> {
             manager: Manager::applier(self.manager, self.part),
             api_version: &api_version(self.target.resource.group, self.target.version),
             part: self.part,
-            force: self.parameters.force,
+            force: self.force,
             takeover: &self.takeover,
             now: now(),
         };

@@ -13,6 +13,7 @@ use crate::http::query::WriteParameters;
 use crate::http::status::{Status, format_cause};
 use crate::request::target::Target;
 use crate::rest::managed_fields::take_managed_fields;
+use crate::rest::services;
 
 /// Optimistic concurrency preconditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -105,10 +106,11 @@ fn fill(fields: &mut Map<String, Value>, name: &str, expected: &str) -> Result<(
 pub(crate) fn decode(
     target: &Target,
     kind: Kind,
-    body: Value,
+    mut body: Value,
     fields: FieldValidation,
     warnings: &mut Vec<String>,
 ) -> Result<Object, Status> {
+    services::check_body(target, &mut body)?;
     let name = metadata_text(&body, "name").to_owned();
     let decoded = Object::decode(kind, body, fields).map_err(|causes| undecodable(target, &name, causes))?;
     warnings.extend(decoded.warnings);
@@ -119,13 +121,15 @@ pub(crate) fn decode(
 pub(crate) fn decode_update(
     target: &Target,
     stored: &Object,
-    body: Value,
+    mut body: Value,
     fields: FieldValidation,
     warnings: &mut Vec<String>,
 ) -> Result<Object, Status> {
-    let decoded = stored
+    services::check_body(target, &mut body)?;
+    let mut decoded = stored
         .decode_update(body, fields)
         .map_err(|causes| undecodable(target, target.name(), causes))?;
+    services::keep_listener_names(&mut decoded.object, stored);
     warnings.extend(decoded.warnings);
     Ok(decoded.object)
 }

@@ -7,21 +7,22 @@ use axum::http::{Response, StatusCode};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use guideway_resources::meta::{ObjectMeta, Uid};
 use guideway_resources::object::FieldValidation;
-use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_resources::{Kind, Object, ObjectKey, parts};
 use guideway_state::Command;
 use serde_json::{Value, json};
 
 use crate::context::Server;
 use crate::http::body::Payload;
-use crate::http::query::{Freshness, Parameters};
+use crate::http::query::{Freshness, Parameters, ServiceOptions};
 use crate::http::response;
 use crate::http::status::Status;
 use crate::request::target::Target;
+use crate::rest::commit::{Commit, Purpose, Role};
 use crate::rest::decode::{Preconditions, check_preconditions, parse_version};
 use crate::rest::dry_run::DryRun;
 use crate::rest::list::list_metadata;
-use crate::rest::losses;
 use crate::rest::write::{submit, write_response};
+use crate::rest::{losses, services};
 
 /// Maximum deletes in flight for one `deletecollection`.
 const CONCURRENT_DELETES: usize = 32;
@@ -43,16 +44,19 @@ const FIELDS: [&str; 8] = [
 pub(crate) struct DeleteOptions {
     pub(crate) preconditions: Preconditions,
     pub(crate) dry_run: bool,
+    pub(crate) service: ServiceOptions,
 }
 
 impl DeleteOptions {
-    /// Parses the options. There are no finalizers or dependents to wait for, so `propagationPolicy` has no effect.
+    /// Parses the options. There are no finalizers to wait for, and only an ExposedService has dependents to orphan.
     pub(crate) fn read(parameters: &Parameters, payload: &Payload) -> Result<DeleteOptions, Status> {
         let mut options = DeleteOptions {
             dry_run: parameters.dry_run()?,
+            service: parameters.service_options()?,
             ..DeleteOptions::default()
         };
-        check_policy(parameters.get("propagationPolicy"))?;
+        options.service.orphans =
+            orphans(parameters.get("propagationPolicy"))? || parameters.flag("orphanDependents")?;
         if payload.is_empty() {
             return Ok(options);
         }
@@ -66,7 +70,7 @@ impl DeleteOptions {
             )));
         }
         check_fields(&body)?;
-        check_policy(body["propagationPolicy"].as_str())?;
+        options.service.orphans |= orphans(body["propagationPolicy"].as_str())? || body["orphanDependents"] == true;
         for entry in body["dryRun"].as_array().into_iter().flatten() {
             if entry != "All" {
                 return Err(Status::bad_request(format!(
@@ -113,9 +117,11 @@ fn check_fields(body: &Value) -> Result<(), Status> {
     Ok(())
 }
 
-fn check_policy(policy: Option<&str>) -> Result<(), Status> {
+/// Whether a `propagationPolicy` leaves the dependents.
+fn orphans(policy: Option<&str>) -> Result<bool, Status> {
     match policy {
-        None | Some("" | "Orphan" | "Background" | "Foreground") => Ok(()),
+        Some("Orphan") => Ok(true),
+        None | Some("" | "Background" | "Foreground") => Ok(false),
         Some(other) => Err(Status::bad_request(format!(
             "propagationPolicy: {other:?}: supported values are Orphan, Background and Foreground"
         ))),
@@ -134,7 +140,7 @@ pub(crate) async fn delete(
         expected: options.preconditions.version,
         uid: options.preconditions.uid,
     };
-    let deleted = submit(server, target, command, options.dry_run).await?;
+    let deleted = submit(server, target, command, options.dry_run, options.service).await?;
     if target.resource.delete_returns_object() {
         return Ok(write_response(target, StatusCode::OK, &deleted, Vec::new()));
     }
@@ -152,7 +158,7 @@ pub(crate) async fn delete_collection(
     options: DeleteOptions,
 ) -> Result<Response<Body>, Status> {
     let selector = parameters.selector()?;
-    let state = server.state(Freshness::Linearizable).await?;
+    let state = services::state(server, target, Freshness::Linearizable).await?;
     let selected: Vec<(ObjectKey, Uid)> = state
         .list(kind, target.namespace.as_deref(), None)
         .filter(|object| selector.matches(object.meta()))
@@ -160,7 +166,13 @@ pub(crate) async fn delete_collection(
         .take(parameters.limit()?.unwrap_or(usize::MAX))
         .collect();
     let warnings;
-    let mut deleted: Vec<Object> = if options.dry_run {
+    let is_of_service =
+        |(key, _): &(ObjectKey, Uid)| kind == Kind::ExposedService || state.get(key).and_then(parts::owner).is_some();
+    let mut deleted: Vec<Object> = if selected.iter().any(is_of_service) {
+        let (objects, found) = delete_together(server, target, selected, &options).await?;
+        warnings = found;
+        objects
+    } else if options.dry_run {
         target.caller.set_audited();
         let mut simulation = DryRun::begin(Arc::clone(&state), server.cluster.time());
         let commands = selected.into_iter().map(|(key, uid)| delete_command(key, uid));
@@ -175,7 +187,7 @@ pub(crate) async fn delete_collection(
         let all = Command::Together(all.collect());
         warnings = losses::predict(server, &target.caller, &all).await?.warnings;
         stream::iter(selected.into_iter().map(|(key, uid)| async move {
-            match submit(server, target, delete_command(key, uid), false).await {
+            match submit(server, target, delete_command(key, uid), false, options.service).await {
                 Ok(written) => Ok(Some(written.object)),
                 Err(status) if status.is_conflict() || status.code() == StatusCode::NOT_FOUND => Ok(None),
                 Err(status) => Err(status),
@@ -193,6 +205,31 @@ pub(crate) async fn delete_collection(
     let mut response = response::json(StatusCode::OK, &list);
     response::warn(&mut response, &warnings);
     Ok(response)
+}
+
+/// Deletes services, or parts of them, in one change. Returns the objects and the warnings.
+async fn delete_together(
+    server: &Server,
+    target: &Target,
+    selected: Vec<(ObjectKey, Uid)>,
+    options: &DeleteOptions,
+) -> Result<(Vec<Object>, Vec<String>), Status> {
+    let commit = Commit {
+        caller: &target.caller,
+        dry_run: options.dry_run,
+        estimates_impact: true,
+        purpose: Purpose::Change {
+            confirm_within_ms: options.service.confirm_within_ms,
+        },
+        service: options.service,
+    };
+    let targets = Vec::from_iter(selected.iter().map(|(key, _)| target.of(key)));
+    let items = Vec::from_iter(targets.iter().map(|target| ("", target)));
+    let commands = selected.into_iter().map(|(key, uid)| delete_command(key, uid));
+    let state = server.state(Freshness::Linearizable).await?;
+    let written = commit.submit(server, &state, &items, commands.collect()).await?;
+    let requested = written.done.into_iter().filter(|done| done.role == Role::Requested);
+    Ok((requested.map(|done| done.object).collect(), written.warnings))
 }
 
 fn delete_command(key: ObjectKey, uid: Uid) -> Command {

@@ -170,6 +170,8 @@ fn ends_sessions(before: &State, after: &State) -> bool {
 
 /// The first losses, and the number of the others.
 pub(crate) fn shortened(mut losses: Vec<String>) -> Vec<String> {
+    // The routes of one service may stop for the same reason.
+    losses.dedup();
     let more = losses.len().saturating_sub(MAX_NAMED_ROUTES);
     if more > 0 {
         losses.truncate(MAX_NAMED_ROUTES);

@@ -20,6 +20,7 @@ use crate::http::response;
 use crate::http::status::Status;
 use crate::request::target::Target;
 use crate::rest::secrets::decrypted;
+use crate::rest::services;
 
 pub(crate) use self::history::objects_at;
 use self::token::PageToken;
@@ -51,7 +52,7 @@ pub(crate) async fn list(
         Some(version) => Freshness::NotOlderThan(version),
         None => parameters.freshness,
     };
-    let state = server.state(freshness).await?;
+    let state = services::state(server, target, freshness).await?;
     let page = page(
         &state,
         target,
@@ -60,6 +61,9 @@ pub(crate) async fn list(
         token.as_ref(),
         server.limits.list_page,
     )?;
+    for object in &page.objects {
+        services::check_readable(&state, target, object)?;
+    }
     stream_page(server, target, page, permit)
 }
 

@@ -18,13 +18,15 @@ use crate::http::query::{Freshness, WriteParameters};
 use crate::http::status::Status;
 use crate::request::target::Target;
 use crate::rest::apply::apply;
-use crate::rest::write::{object_response, stored, submit, write_response};
-use crate::rest::{decode, managed_fields};
+use crate::rest::write::{create_from, object_response, stored, submit, write_response};
+use crate::rest::{decode, managed_fields, services};
 
 pub(crate) use self::merge_keys::{Field, Merging, fields_of};
 
 const JSON_PATCH: &str = "application/json-patch+json";
 pub(crate) const MERGE_PATCH: &str = "application/merge-patch+json";
+/// Stands for a merge patch of an ExposedService.
+pub(crate) const PLAIN_JSON: &str = "application/json";
 const STRATEGIC_MERGE_PATCH: &str = "application/strategic-merge-patch+json";
 pub(crate) const APPLY_PATCH: &str = "application/apply-patch+yaml";
 
@@ -63,7 +65,7 @@ pub(crate) async fn patch(
     if payload.media_type() == APPLY_PATCH {
         return apply(server, target, kind, parameters, payload).await;
     }
-    if parameters.force {
+    if parameters.force && !target.resource.is_service() {
         return Err(Status::invalid_patch_options(
             "force",
             "Forbidden: may not be specified for non-apply patch",
@@ -75,12 +77,32 @@ pub(crate) async fn patch(
     let _guard = server.lock_object(&key).await;
     for _ in 0..MAX_ATTEMPTS {
         let mut warnings = patch_warnings.clone();
-        let state = server.state(Freshness::Linearizable).await?;
+        let state = services::state(server, target, Freshness::Linearizable).await?;
+        if let Patch::Merge(body) = &patch
+            && target.resource.is_service()
+            && state.get(&key).is_none()
+        {
+            services::check_absent(&state, &key)?;
+            let body = services::created_by_patch(target, parameters, body)?;
+            match create_from(server, target, kind, parameters, (body, None), warnings).await {
+                Err(status) if status.is_already_exists() => continue,
+                result => return result,
+            }
+        }
         let before = server.decrypted(stored(&state, target, &key)?)?;
-        let Some(command) = patch.command(target, &before, parameters, &mut warnings)? else {
-            return Ok(object_response(target, StatusCode::OK, &before, &warnings));
+        let object = match patch.patched(target, &before, parameters, &mut warnings)? {
+            Some(object) => object,
+            // The response has the rollout to verify, so that repeating a change that has failed does not report success.
+            None if target.resource.is_service() => before.clone().into_owned(),
+            None => return Ok(object_response(target, StatusCode::OK, &before, &warnings)),
         };
-        match submit(server, target, command, parameters.dry_run).await {
+        let command = Command::Replace {
+            object,
+            part: target.part(),
+            expected: Some(before.meta().resource_version),
+            uid: Some(before.meta().uid.clone()),
+        };
+        match submit(server, target, command, parameters.dry_run, parameters.service).await {
             Err(status) if status.is_conflict() => {}
             result => return Ok(write_response(target, StatusCode::OK, &result?, warnings)),
         }
@@ -99,7 +121,10 @@ impl Patch {
         parameters: &WriteParameters,
         warnings: &mut Vec<String>,
     ) -> Result<Patch, Status> {
-        let media_type = payload.media_type();
+        let media_type = match payload.media_type() {
+            PLAIN_JSON | "" if resource.is_service() => MERGE_PATCH,
+            other => other,
+        };
         if !content_types(resource).contains(&media_type) {
             let hint = match media_type {
                 STRATEGIC_MERGE_PATCH => "only core, discovery and rbac kinds have strategic merge keys",
@@ -127,16 +152,21 @@ impl Patch {
         })
     }
 
-    /// The command that applies this patch to `before`; `None` if nothing changes.
-    fn command(
+    /// `before` after this patch; `None` if nothing changes.
+    fn patched(
         &self,
         target: &Target,
         before: &Object,
         parameters: &WriteParameters,
         warnings: &mut Vec<String>,
-    ) -> Result<Option<Command>, Status> {
+    ) -> Result<Option<Object>, Status> {
         let unpatched = before.encode(target.version);
-        let mut patched = self.apply(target, unpatched.clone())?;
+        let mut patched = match (self, before) {
+            (Patch::Merge(patch), Object::ExposedService(stored)) => {
+                services::merge(stored, unpatched.clone(), patch, parameters)?
+            }
+            _ => self.apply(target, unpatched.clone())?,
+        };
         if patched == unpatched {
             return Ok(None);
         }
@@ -155,12 +185,7 @@ impl Patch {
         if part == Part::Main && without_status(object.encode(target.version)) == seen_main {
             return Ok(None);
         }
-        Ok(Some(Command::Replace {
-            object,
-            part,
-            expected: Some(meta.resource_version),
-            uid: Some(meta.uid.clone()),
-        }))
+        Ok(Some(object))
     }
 
     fn apply(&self, target: &Target, mut document: Value) -> Result<Value, Status> {

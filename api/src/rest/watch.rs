@@ -5,6 +5,7 @@
 //! reading holds its watch slot until the write stall timeout.
 
 pub(crate) mod event;
+mod statuses;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -29,8 +30,10 @@ use crate::http::response;
 use crate::http::shutdown::{ShutdownSignal, stopped};
 use crate::http::status::Status;
 use crate::request::target::Target;
+use crate::rest::services;
 
 use self::event::Encoder;
+use self::statuses::Statuses;
 
 /// Changes or objects examined per response chunk.
 const CHUNK: usize = 256;
@@ -47,7 +50,7 @@ pub(crate) async fn watch(
     let receiver = server.cluster.watch();
     let (phase, position) = match parameters.start {
         WatchStart::Objects { freshness, mark_end } => {
-            let state = server.state(freshness).await?;
+            let state = services::state(server, target, freshness).await?;
             let position = state.revision();
             let initial = Initial {
                 state,
@@ -71,8 +74,13 @@ pub(crate) async fn watch(
     };
     let now = Instant::now();
     let longest = server.limits.watch_duration;
+    let mut encoder = Encoder::of_stored(target, Arc::clone(&server.cluster));
+    encoder.statuses = target
+        .resource
+        .is_service()
+        .then(|| Statuses::new(server.limits.look_interval));
     let watcher = Watcher {
-        encoder: Encoder::of_stored(target, Arc::clone(&server.cluster)),
+        encoder,
         kind,
         namespace: target.namespace.clone(),
         selector: match &target.name {
@@ -172,6 +180,10 @@ impl Watcher {
                 tokio::task::yield_now().await;
                 continue;
             }
+            let lines = self.changed_statuses(&state).await;
+            if !lines.is_empty() {
+                return Some(lines.into());
+            }
             if let Wake::End = self.wait().await {
                 return None;
             }
@@ -235,6 +247,24 @@ impl Watcher {
         lines
     }
 
+    /// Events for the ExposedServices whose status has changed, if it is time to look.
+    async fn changed_statuses(&mut self, state: &Arc<State>) -> Vec<u8> {
+        let mut lines = Vec::new();
+        let Encoder { statuses, target, .. } = &mut self.encoder;
+        let Some(statuses) = statuses.as_mut().filter(|statuses| statuses.next <= Instant::now()) else {
+            return lines;
+        };
+        match statuses.compare(state, target, &self.selector).await {
+            Ok(events) => {
+                for (event, service) in events {
+                    self.encoder.object(event, &service, &mut lines);
+                }
+                lines
+            }
+            Err(status) => self.end_with(&status),
+        }
+    }
+
     /// Ends the watch with an `ERROR` event.
     fn end_with(&mut self, status: &Status) -> Vec<u8> {
         self.phase = Phase::Finished;
@@ -275,6 +305,11 @@ impl Watcher {
             .authorization
             .expires()
             .map_or(bookmark, |deadline| deadline.min(bookmark));
+        let next = self
+            .encoder
+            .statuses
+            .as_ref()
+            .map_or(next, |statuses| statuses.next.min(next));
         let stopped = stopped(&mut self.shutdown);
         tokio::select! {
             biased;

@@ -1,5 +1,7 @@
 //! Create and update, and how every write reaches the cluster.
 
+mod service;
+
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -10,7 +12,8 @@ use guideway_resources::{Kind, Object, ObjectKey};
 use guideway_state::command::Part;
 use guideway_state::history::{Author, Safeguards};
 use guideway_state::{Command, State};
-use serde_json::Value;
+use guideway_wire::exposed_service::ServiceStatus;
+use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::audit::{Event, Record};
@@ -19,7 +22,7 @@ use crate::catalog::Verb;
 use crate::context::Server;
 use crate::http::body::Payload;
 use crate::http::errors::{not_committed, object_of};
-use crate::http::query::{Freshness, WriteParameters};
+use crate::http::query::{Freshness, ServiceOptions, WriteParameters};
 use crate::http::response;
 use crate::http::status::Status;
 use crate::request::caller::Caller;
@@ -27,7 +30,7 @@ use crate::request::target::Target;
 use crate::rest::decode::{self, Preconditions, metadata_text};
 use crate::rest::dry_run::DryRun;
 use crate::rest::patch::MAX_ATTEMPTS;
-use crate::rest::{losses, managed_fields, shares, user_events};
+use crate::rest::{losses, managed_fields, services, shares, user_events};
 
 /// Number of random characters appended to `generateName`.
 const SUFFIX_LENGTH: usize = 5;
@@ -48,6 +51,19 @@ pub(crate) async fn create(
 ) -> Result<Response<Body>, Status> {
     let mut warnings = Vec::new();
     let (mut body, sent) = decode::received(target, parameters, payload, &mut warnings)?;
+    services::prepare_new(target, parameters, &mut body)?;
+    create_from(server, target, kind, parameters, (body, sent), warnings).await
+}
+
+/// Creates the object of a body, which has the fields of the path. The second value has the `managedFields` that came with it.
+pub(crate) async fn create_from(
+    server: &Server,
+    target: &Target,
+    kind: Kind,
+    parameters: &WriteParameters,
+    (mut body, sent): (Value, Option<Value>),
+    mut warnings: Vec<String>,
+) -> Result<Response<Body>, Status> {
     let prefix = generate_prefix(&body);
     if let Some(prefix) = &prefix {
         body["metadata"]["name"] = Value::from(generated_name(prefix));
@@ -66,7 +82,10 @@ pub(crate) async fn create(
             object: object.clone(),
             uid: Uid(Uuid::new_v4().to_string()),
         };
-        match (submit(server, target, command, parameters.dry_run).await, &prefix) {
+        match (
+            submit(server, target, command, parameters.dry_run, parameters.service).await,
+            &prefix,
+        ) {
             (Err(status), Some(prefix)) if status.is_already_exists() && tries < NAME_TRIES => {
                 tries += 1;
                 object.meta_mut().name = generated_name(prefix);
@@ -94,7 +113,7 @@ pub(crate) async fn update(
     for _ in 0..MAX_ATTEMPTS {
         let mut warnings = body_warnings.clone();
         let (body, sent) = (body.clone(), sent.clone());
-        let state = state_for_update(server, &key, &preconditions).await?;
+        let state = state_for_update(server, target, &key, &preconditions).await?;
         let stored = &*server.decrypted(stored(&state, target, &key)?)?;
         let mut object = match part {
             Part::Status => decode::decode_status(target, stored, body, parameters.fields, &mut warnings)?,
@@ -108,7 +127,7 @@ pub(crate) async fn update(
             expected: Some(stored.meta().resource_version),
             uid: Some(stored.meta().uid.clone()),
         };
-        match submit(server, target, command, parameters.dry_run).await {
+        match submit(server, target, command, parameters.dry_run, parameters.service).await {
             // Field ownership was computed from a stale version, so retry.
             Err(status) if status.is_conflict() && preconditions.version.is_none() => {}
             result => return Ok(write_response(target, StatusCode::OK, &result?, warnings)),
@@ -122,15 +141,20 @@ pub(crate) async fn update(
 }
 
 /// The local state if it has the expected version of the object, otherwise a linearizable read.
-async fn state_for_update(server: &Server, key: &ObjectKey, seen: &Preconditions) -> Result<Arc<State>, Status> {
+async fn state_for_update(
+    server: &Server,
+    target: &Target,
+    key: &ObjectKey,
+    seen: &Preconditions,
+) -> Result<Arc<State>, Status> {
     if let Some(version) = seen.version {
-        let local = server.state(Freshness::Local).await?;
+        let local = services::state(server, target, Freshness::Local).await?;
         let has = |object: &Object| object.meta().resource_version == version;
         if local.get(key).is_some_and(has) {
             return Ok(local);
         }
     }
-    server.state(Freshness::Linearizable).await
+    services::state(server, target, Freshness::Linearizable).await
 }
 
 /// The result of a write.
@@ -139,6 +163,8 @@ pub(crate) struct Written {
     pub(crate) object: Object,
     /// Admission warnings and the losses; for a dry run, the whole effect on traffic.
     pub(crate) warnings: Vec<String>,
+    /// The status of an ExposedService, with the result for each of its parts.
+    status: Option<ServiceStatus>,
 }
 
 /// Commits a command and audits its outcome, or dry-runs it on a copy of the state.
@@ -147,6 +173,7 @@ pub(crate) async fn submit(
     target: &Target,
     mut command: Command,
     dry_run: bool,
+    options: ServiceOptions,
 ) -> Result<Written, Status> {
     let state = server.state(Freshness::Local).await?;
     written_object(&command).map_or(Ok(()), |object| authorization::check_grant(&state, target, object))?;
@@ -155,25 +182,13 @@ pub(crate) async fn submit(
     // Some faults of a Secret are found only while it is encrypted.
     let command = server.encrypted(command, &state)?;
     let mut warnings = written_object(&command).map_or(Vec::new(), |object| state.warnings_for(object, &[]));
+    if service::is_concerned(server, &state, &command).await? {
+        let mut written = Box::pin(service::submit(server, target, command, dry_run, options)).await?;
+        written.warnings.append(&mut warnings);
+        return Ok(written);
+    }
     if dry_run {
-        target.caller.set_audited();
-        let mut simulation = DryRun::begin(server.state(Freshness::Linearizable).await?, server.cluster.time());
-        let deletes = matches!(command, Command::Delete { .. });
-        let creates = matches!(command, Command::Create { .. });
-        let mut object = simulation.apply(command)?;
-        if creates && let Object::Rebalance(rebalance) = &mut object {
-            let _guard = server.lock_dry_run(&target.caller).await;
-            let status = server.cluster.preview_rebalance(Rebalance::clone(rebalance)).await;
-            Arc::make_mut(rebalance).status = status;
-        }
-        return Ok(Written {
-            object: if deletes {
-                server.decrypted_or_redacted(object)
-            } else {
-                server.decrypted(&object)?.into_owned()
-            },
-            warnings: [warnings, simulation.warnings(server, &target.caller).await?].concat(),
-        });
+        return simulate(server, target, command, warnings).await;
     }
     let _turn = server.queue_write(&target.caller, &command).await;
     let prediction = losses::predict(server, &target.caller, &command).await?;
@@ -208,6 +223,36 @@ pub(crate) async fn submit(
             _ => server.decrypted(&result?.0)?.into_owned(),
         },
         warnings,
+        status: None,
+    })
+}
+
+async fn simulate(
+    server: &Server,
+    target: &Target,
+    command: Command,
+    mut warnings: Vec<String>,
+) -> Result<Written, Status> {
+    target.caller.set_audited();
+    let mut simulation = DryRun::begin(server.state(Freshness::Linearizable).await?, server.cluster.time());
+    let deletes = matches!(command, Command::Delete { .. });
+    let creates = matches!(command, Command::Create { .. });
+    let mut object = simulation.apply(command)?;
+    if creates && let Object::Rebalance(rebalance) = &mut object {
+        let _guard = server.lock_dry_run(&target.caller).await;
+        let status = server.cluster.preview_rebalance(Rebalance::clone(rebalance)).await;
+        Arc::make_mut(rebalance).status = status;
+    }
+    let object = if deletes {
+        server.decrypted_or_redacted(object)
+    } else {
+        server.decrypted(&object)?.into_owned()
+    };
+    warnings.extend(simulation.warnings(server, &target.caller).await?);
+    Ok(Written {
+        object,
+        warnings,
+        status: None,
     })
 }
 
@@ -347,7 +392,11 @@ pub(crate) fn write_response(
     mut warnings: Vec<String>,
 ) -> Response<Body> {
     warnings.extend_from_slice(&written.warnings);
-    object_response(target, code, &written.object, &warnings)
+    let mut object = written.object.encode(target.version);
+    if let Some(status) = &written.status {
+        object["status"] = json!(status);
+    }
+    json_response(target, code, object, &warnings)
 }
 
 /// A response with one object and warnings.
@@ -357,7 +406,11 @@ pub(crate) fn object_response(
     object: &Object,
     warnings: &[String],
 ) -> Response<Body> {
-    let mut response = response::json(code, &target.view.one(target, object.encode(target.version)));
+    json_response(target, code, object.encode(target.version), warnings)
+}
+
+fn json_response(target: &Target, code: StatusCode, object: Value, warnings: &[String]) -> Response<Body> {
+    let mut response = response::json(code, &target.view.one(target, object));
     response::warn(&mut response, warnings);
     response
 }

@@ -7,6 +7,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{Response, StatusCode};
 use axum::response::IntoResponse;
+use guideway_resources::object::FieldValidation;
 
 use crate::audit::{Event, Record};
 use crate::auth::authorization;
@@ -22,7 +23,7 @@ use crate::request::caller::Caller;
 use crate::request::table::Current;
 use crate::request::target::Target;
 use crate::request::view::View;
-use crate::resources::{computed, servers, workloads};
+use crate::resources::{computed, exposed_services, servers, workloads};
 use crate::rest::delete::{self, DeleteOptions};
 use crate::rest::{list, patch, user_events, watch, write};
 
@@ -136,16 +137,25 @@ async fn handle(server: &Arc<Server>, parsed: ParsedRequest, request: Request) -
     let permit = server.admit_request(&target.caller)?;
     let (head, body) = request.into_parts();
     let payload = Payload::read(&head.headers, body, server.limits.body_bytes).await?;
+    let write_parameters = || {
+        let mut given = parameters.write(&head.headers)?;
+        // A service would lack the setting of a misspelt field.
+        if target.resource.is_service() {
+            given.fields = FieldValidation::Strict;
+        }
+        Ok::<_, Status>(given)
+    };
     match verb {
+        Verb::Get if target.resource.is_service() => exposed_services::get(server, &target, &parameters).await,
         Verb::Get => {
             let state = server.state(parameters.freshness()?).await?;
             let object = server.decrypted(write::stored(&state, &target, &target.key(kind))?)?;
             Ok(write::object_response(&target, StatusCode::OK, &object, &[]))
         }
         Verb::List => list::list(server, &target, kind, &parameters.list()?, permit).await,
-        Verb::Create => write::create(server, &target, kind, &parameters.write(&head.headers)?, &payload).await,
-        Verb::Update => write::update(server, &target, kind, &parameters.write(&head.headers)?, &payload).await,
-        Verb::Patch => patch::patch(server, &target, kind, &parameters.write(&head.headers)?, &payload).await,
+        Verb::Create => write::create(server, &target, kind, &write_parameters()?, &payload).await,
+        Verb::Update => write::update(server, &target, kind, &write_parameters()?, &payload).await,
+        Verb::Patch => patch::patch(server, &target, kind, &write_parameters()?, &payload).await,
         Verb::Delete => {
             let options = DeleteOptions::read(&parameters, &payload)?;
             delete::delete(server, &target, kind, options).await

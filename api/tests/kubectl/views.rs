@@ -155,7 +155,6 @@ async fn every_kind_supports_get_and_explain() {
         "closedsessions.guideway.dev",
         "effectivepolicies.guideway.dev",
         "endpointhealths.guideway.dev",
-        "exposedservices.guideway.dev",
         "problems.guideway.dev",
         "routereviews.guideway.dev",
         "poolreviews.guideway.dev",

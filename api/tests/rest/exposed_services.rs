@@ -1,4 +1,4 @@
-//! `ExposedService`: one request creates, changes, reads or deletes the objects of a service.
+//! `ExposedService`: one request creates, changes, reads or deletes a service with its parts.
 
 use std::sync::Arc;
 
@@ -50,8 +50,10 @@ async fn an_update_keeps_what_it_omits_and_a_delete_leaves_nothing() {
     assert_eq!(preview["status"]["manifests"][0]["spec"]["endpoints"][3]["weight"], 4);
     assert_eq!(client.get(&path("/db")).await.expect(200)["spec"], spec);
     patch(&client, "db", change).await.expect(200);
-    (spec["endpoints"], spec["weights"], spec["check"]) =
-        (json!(["10.0.0.1", "10.0.0.2"]), json!({"10.0.0.2": 4}), json!("tcp"));
+    (spec["endpoints"], spec["weights"]) = (json!(["10.0.0.1", "10.0.0.2"]), json!({"10.0.0.2": 4}));
+    spec.as_object_mut().expect("an object").remove("check");
+    let backend = client.get(&format!("{GROUP}/backends/db")).await.expect(200);
+    assert_eq!(backend["spec"]["healthCheck"]["active"]["type"], "TCP");
     let read = client.get(&path("/db")).await.expect(200);
     assert_eq!(read["spec"], spec);
     let again = patch(&client, "db", read["spec"].clone()).await.expect(200);
@@ -275,4 +277,153 @@ async fn an_update_leaves_the_ports_to_srv_records() {
     let endpoints = client.get(&backend).await.expect(200)["spec"]["endpoints"].take();
     assert_eq!(endpoints[0]["srv"]["name"], "_pg._tcp.db.lan");
     assert_eq!(endpoints[0]["port"], Value::Null);
+}
+
+fn manifest(name: &str, spec: &Value) -> Value {
+    json!({"apiVersion": "guideway.dev/v1alpha1", "kind": "ExposedService", "metadata": {"name": name}, "spec": spec})
+}
+
+async fn apply(client: &Client, objects: Vec<Value>) -> Response {
+    let set = json!({"metadata": {"name": "file"}, "spec": {"objects": objects}});
+    client
+        .post(&format!("{GROUP}/changesets?fieldManager=guideway"), &set)
+        .await
+}
+
+#[tokio::test]
+async fn an_empty_allow_list_is_refused_on_every_way() {
+    let server = Server::start().await;
+    let client = Client::new(server.address);
+    let closed = json!({"ports": [80], "endpoints": ["10.0.0.1"], "allow": ["10.1.0.0/16"]});
+    patch(&client, "db", closed.clone()).await.expect(201);
+    let mut responses = vec![patch(&client, "db", json!({"allow": []})).await];
+    for empty in [json!([]), Value::Null] {
+        let mut spec = closed.clone();
+        spec["allow"] = empty;
+        let file = manifest("db", &spec);
+        let annotations = json!({"kubectl.kubernetes.io/last-applied-configuration": file.to_string()});
+        let of_kubectl = json!({"metadata": {"annotations": annotations}, "spec": {"allow": null}});
+        responses.extend([
+            apply(&client, vec![file.clone()]).await,
+            client.put(&path("/db"), &file).await,
+            client.post(&path(""), &manifest("web", &spec)).await,
+            client
+                .patch(
+                    "merge",
+                    &path("/db?fieldManager=kubectl-client-side-apply"),
+                    &of_kubectl,
+                )
+                .await,
+        ]);
+    }
+    for response in responses {
+        assert!(response.text.contains("[any]"), "{}", response.text);
+        response.expect(422);
+    }
+    assert_eq!(client.get(&path("/db")).await.expect(200)["spec"], closed);
+}
+
+#[tokio::test]
+async fn a_service_is_versioned_labelled_and_recorded_like_any_object() {
+    let server = Server::start().await;
+    let client = Client::new(server.address);
+    let spec = json!({"ports": [80], "endpoints": ["10.0.0.1"], "standby": ["10.0.0.2"]});
+    let applied = apply(&client, vec![manifest("db", &spec)]).await.expect(201);
+    assert_eq!(applied["status"]["objects"].as_array().map(Vec::len), Some(1));
+    let stale = client.get(&path("/db")).await.expect(200);
+    assert_eq!(stale["status"]["servers"][1]["name"], "10.0.0.2");
+    let label = json!([{"op": "add", "path": "/metadata/labels", "value": {"team": "a"}}]);
+    client.patch("json", &path("/db"), &label).await.expect(200);
+    client.put(&path("/db"), &stale).await.expect(409);
+    for (selector, count) in [("team%3Da", 1), ("team%3Db", 0)] {
+        let list = client
+            .get(&path(&format!("?labelSelector={selector}")))
+            .await
+            .expect(200);
+        assert_eq!(list["items"].as_array().map(Vec::len), Some(count));
+    }
+
+    patch(
+        &client,
+        "db",
+        json!({"addEndpoints": ["10.0.0.3"], "idleTimeout": "5m"}),
+    )
+    .await
+    .expect(200);
+    let revisions = "/apis/guideway.dev/v1alpha1/revisions";
+    let latest = client.get(revisions).await.expect(200)["items"][0].take();
+    let detail = client
+        .get(&format!("{revisions}/{}", latest["spec"]["number"]))
+        .await
+        .expect(200);
+    for revision in [latest, detail] {
+        let changes = revision["spec"]["changes"].as_array().expect("a list");
+        assert_eq!(
+            Vec::from_iter(changes.iter().map(|change| &change["kind"])),
+            ["ExposedService"]
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_part_that_its_service_cannot_say_must_be_orphaned_first() {
+    let server = Server::start().await;
+    let client = Client::new(server.address);
+    patch(&client, "db", json!({"ports": [80], "endpoints": ["10.0.0.1"]}))
+        .await
+        .expect(201);
+    let gateway = format!("{}/db", super::manifests::GATEWAYS);
+    let change = json!({"spec": {"allowedListeners": {"namespaces": {"from": "Same"}}}});
+    for response in [
+        client.patch("merge", &gateway, &change).await,
+        client.delete(&gateway).await,
+    ] {
+        assert!(response.text.contains("--cascade=orphan"), "{}", response.text);
+        response.expect(409);
+    }
+    client.delete(&path("/db?propagationPolicy=Orphan")).await.expect(200);
+    client.get(&path("/db")).await.expect(404);
+    let plain = client.patch("merge", &gateway, &change).await.expect(200);
+    assert_eq!(plain["metadata"].get("ownerReferences"), None);
+}
+
+#[tokio::test]
+async fn a_listener_that_a_policy_protects_is_not_replaced() {
+    let server = Server::start().await;
+    let client = Client::new(server.address);
+    patch(&client, "db", json!({"ports": [443], "endpoints": ["10.0.0.1"]}))
+        .await
+        .expect(201);
+    let target = json!({"group": "gateway.networking.k8s.io", "kind": "Gateway", "name": "db", "sectionName": "tcp"});
+    let acl = json!({"rules": [{"action": "Allow", "principal": {"clientCIDRs": ["10.1.0.0/16"]}}]});
+    let policy = json!({"metadata": {"name": "acl"}, "spec": {"targetRefs": [target], "authorization": acl}});
+    client
+        .post(&format!("{GROUP}/clienttrafficpolicies"), &policy)
+        .await
+        .expect(201);
+    let refused = patch(&client, "db", json!({"hostnames": ["admin.test"]}))
+        .await
+        .expect(409);
+    assert!(
+        refused["message"]
+            .to_string()
+            .contains("ClientTrafficPolicy default/acl"),
+        "{refused}"
+    );
+    patch(&client, "db", json!({"hostnames": ["*"]})).await.expect(200);
+    patch(&client, "db", json!({"quic": true})).await.expect(200);
+}
+
+#[tokio::test]
+async fn too_many_parts_are_counted_before_any_service_is_read() {
+    let server = Server::start().await;
+    let client = Client::new(server.address);
+    // Expanding the first would fail with another message.
+    let spec = json!({"ports": Vec::from_iter(1..=16), "endpoints": ["10.0.0.1"], "check": "wrong"});
+    let services = (0..1000).map(|number| manifest(&format!("s{number}"), &spec));
+    let refused = apply(&client, services.collect()).await.expect(422);
+    assert!(
+        refused["message"].to_string().contains("at least 18000 objects"),
+        "{refused}"
+    );
 }

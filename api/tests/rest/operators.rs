@@ -1,8 +1,10 @@
 //! Random sequences of what operators do. No operation changes more than it names, a service that is created again equals a new one,
-//! applying an export changes nothing, and undoing a revision restores all that it changed.
+//! applying an export changes nothing, and undoing a revision restores all that it changed. The module `ways` mixes the ways in which
+//! one service can be written.
 
 mod cluster;
 mod operation;
+mod ways;
 
 use std::collections::BTreeSet;
 
@@ -66,7 +68,7 @@ async fn play(steps: Vec<(Operation, bool)>) {
                 let key: (&str, Setting) = (service, setting);
                 assert_ne!(after[&key], new[&key], "{operation:?} is accepted, and not in force");
             }
-            Operation::ApplyExport => assert_eq!(cluster.objects(), objects, "applying an export"),
+            Operation::ApplyExport(_) => assert_eq!(cluster.objects(), objects, "applying an export"),
             _ => {}
         }
     }

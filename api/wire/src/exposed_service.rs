@@ -1,18 +1,18 @@
 //! Wire types of `ExposedService`.
 
-use guideway_expose::Spec;
+use std::net::SocketAddr;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::RawObject;
 use crate::change_set::ChangeSetStatus;
+use crate::server::ServerHealth;
 
-/// A service as one object. It stands for a Backend, a Gateway, routes and a policy, and needs the permissions for those.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+/// What the API adds to a stored service.
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ServiceBody {
-    /// Its settings.
-    pub spec: Spec,
-    /// Where it serves, and the result of a write.
+    /// Where and how it serves, and the result of a write.
     pub status: ServiceStatus,
 }
 
@@ -28,7 +28,19 @@ pub struct ServiceStatus {
     pub messages: Vec<String>,
     /// Where clients connect, as ADDRESS:PORT.
     pub addresses: Vec<String>,
-    /// The result of a write, as a ChangeSet has it.
+    /// Its servers, by name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub servers: Vec<ServiceServer>,
+    /// Open sessions. Only a GET of one service has them, and only if every node answers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sessions: Option<u64>,
+    /// Whether new connections survive the loss of their node; absent while that is not known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub survives_node_loss: Option<bool>,
+    /// Why they do not, or why that is not known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub survival_reason: Option<String>,
+    /// The result of a write for each part, as a ChangeSet has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub change: Option<ChangeSetStatus>,
     /// The endpoints that a write removed.
@@ -37,9 +49,27 @@ pub struct ServiceStatus {
     /// Steps to take on the servers of a new service, or for a new health check.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub advice: Vec<String>,
-    /// The manifests that a dry run would apply.
+    /// The manifests of the parts, after a dry run.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub manifests: Vec<RawObject>,
+}
+
+/// One server of a service.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ServiceServer {
+    /// Its name, or else its host name or IP address.
+    pub name: String,
+    /// Its addresses and ports.
+    #[schemars(with = "Vec<String>")]
+    pub endpoints: Vec<SocketAddr>,
+    /// Whether it passes the service's health check.
+    pub health: ServerHealth,
+    /// Whether a Drain keeps new sessions from it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub drained: bool,
+    /// Its open sessions of this service, where the service has its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sessions: Option<u64>,
 }
 
 /// Whether a service serves.

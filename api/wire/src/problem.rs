@@ -12,6 +12,9 @@ use serde::{Deserialize, Serialize};
 pub struct ProblemBody {
     /// The affected object.
     pub object: ProblemObject,
+    /// The name of the ExposedService that the object is a part of, in its namespace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service: Option<String>,
     /// Machine-readable reason, in CamelCase.
     pub reason: String,
     /// The cause.

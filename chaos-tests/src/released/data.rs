@@ -80,8 +80,14 @@ pub fn is_built_in(object: &Value) -> bool {
     !object["metadata"]["labels"]["guideway.dev/built-in"].is_null()
 }
 
-/// Of the objects that are compared, a node must have exactly the expected ones, as they were written.
+/// Whether an object is an ExposedService. Before level 12, it is only a view of its parts.
+pub fn is_service(object: &Value) -> bool {
+    object["kind"] == "ExposedService"
+}
+
+/// Of the objects that are compared, a node must have exactly the expected ones, as they were written. A service is compared by its parts.
 pub fn assert_objects(api: &Api, expected: &[Value], is_compared: impl Fn(&Value) -> bool) {
+    let is_compared = |object: &Value| !is_service(object) && is_compared(object);
     let found = objects(api);
     for object in expected.iter().filter(|object| is_compared(object)) {
         let stored = found
@@ -94,9 +100,14 @@ pub fn assert_objects(api: &Api, expected: &[Value], is_compared: impl Fn(&Value
     assert_eq!(count(&found), count(expected));
 }
 
-/// Without the status, which names the node's address; the comparison of backups covers it.
+/// Without the status, which names the node's address; the comparison of backups covers it. And without the reference that
+/// finalizing gives to the parts of a service.
 fn written_part(object: &Value) -> Value {
     let mut object = object.clone();
+    let owners = &mut object["metadata"]["ownerReferences"];
+    if is_service(&owners[0]) {
+        *owners = Value::Null;
+    }
     object["status"] = Value::Null;
     object["metadata"]["resourceVersion"] = Value::Null;
     object

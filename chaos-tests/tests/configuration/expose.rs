@@ -41,7 +41,8 @@ pub(crate) fn a_tcp_service_is_exposed_updated_and_deleted(cluster: &Cluster) {
     }
     assert_eq!(cli.json("backend db")["spec"]["healthCheck"]["active"]["type"], "TCP");
     let again = cli.must(&expose).err;
-    assert_eq!(again.matches(" unchanged").count(), 3, "{again}");
+    let results = Vec::from_iter(again.lines().filter(|line| line.ends_with(" unchanged")));
+    assert_eq!(results, ["exposedservice/db unchanged"], "{again}");
 
     cli.must(&format!("{expose} --to {} --forwarding proxy", blue.address()));
     let mut seen = BTreeSet::new();
@@ -78,7 +79,10 @@ pub(crate) fn servers_are_added_and_removed_one_at_a_time(cluster: &Cluster) {
         "--port {port} --to {a}:81 --to {b}:81 --weight {b}=5 --close-on-down"
     ));
     let preview = cli.must(&format!("expose db --add {c} --dry-run"));
-    assert!(preview.err.contains("backend/db configured (dry run)"), "{preview:?}");
+    assert!(
+        preview.err.contains("exposedservice/db configured (dry run)"),
+        "{preview:?}"
+    );
     assert!(
         [a, b, c].iter().all(|ip| preview.out.contains(&ip.to_string())),
         "{preview:?}"
@@ -193,7 +197,6 @@ fn a_conflict_changes_nothing() {
             format!("db --port {port} --to {to} --udp"),
             "already exposed over TCP",
         ),
-        (6, format!("db --port {port} --to {to}"), "--force-conflicts"),
         (2, format!("web --port {other} --to 10.0.0:80"), "must be HOST:PORT"),
         (2, format!("web --to {to}"), "--port is required"),
         (
@@ -222,7 +225,12 @@ fn a_conflict_changes_nothing() {
     let names = cli.names("gateways,tcproutes,udproutes,backends");
     assert_eq!(names, ["gateway/db", "tcproute/db", "backend/db", "backend/mine"]);
     assert_eq!(cli.json("backend db")["spec"]["endpoints"][0]["weight"], 7);
-    cli.must(&format!("expose db --port {port} --to {to} --force-conflicts"));
+    // The write to the Backend has changed the service.
+    assert_eq!(
+        cli.json("exposedservice db")["spec"]["weights"],
+        json!({to.to_string(): 7})
+    );
+    cli.must("expose db --reset weight");
     assert_eq!(cli.json("backend db")["spec"]["endpoints"][0]["weight"], 1);
 }
 
@@ -234,7 +242,7 @@ fn endpoints_that_are_down_are_reported() {
     let [late, dead] = [0, 1].map(|number| SocketAddr::from((addresses.endpoint(number), port)));
     let expose = format!("expose db --port {port} --to {late} --to {dead}");
 
-    cli.fails(6, &format!("{expose} --timeout 1s"), "The objects stay");
+    cli.fails(6, &format!("{expose} --timeout 1s"), "The service stays");
     let mut command = cli.start(&format!("{expose} --timeout 80s"));
     wait::until("the command says why it waits", || {
         let output = command.tail();

@@ -82,7 +82,7 @@ fn expose_fails_with_too_few_sources(site: &Site, route: &Route) {
             .lab
             .guideway(1, &format!("{expose} {flags} --timeout 2s"))
             .expect_err("too few source addresses");
-        assert!(failure.contains("The objects stay"), "{failure}");
+        assert!(failure.contains("The service stays"), "{failure}");
     }
     site.lab
         .guideway(1, &format!("{expose} --reset forwarding"))

@@ -122,7 +122,7 @@ fn clean(kubectl: &Kubectl) {
     let kinds = "gateways,tcproutes,udproutes,tlsroutes,backends.guideway.dev,services,endpointslices,\
                  backendtrafficpolicies,clienttrafficpolicies,drains,bans,\
                  backendtlspolicies,resourcequotas,exposurepolicies,ipaddresspools";
-    // First, since their generated Gateways cannot be deleted.
-    kubectl.must(&["delete", "services", "--all"]);
+    // First, since their generated Gateways and their parts cannot be deleted.
+    kubectl.must(&["delete", "services,exposedservices", "--all"]);
     kubectl.must(&["delete", kinds, "--all"]);
 }

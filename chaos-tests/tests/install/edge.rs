@@ -204,14 +204,15 @@ fn port_80_redirects(address: IpAddr, client: IpAddr) {
 }
 
 fn the_file_is_stable_and_exported_exactly(shell: &dyn Fn(&str) -> String) {
-    let long = shell("guideway export");
+    let before = shell("guideway export");
     let again = shell("guideway apply -f edge.yaml; guideway diff -f edge.yaml --exit-code >&2");
-    assert!(again.lines().all(|line| line.ends_with(" unchanged")), "{again}");
+    let is_unchanged_service = |line: &str| line.starts_with("exposedservice/") && line.ends_with(" unchanged");
+    assert!(again.lines().all(is_unchanged_service), "{again}");
     let short = shell("guideway export --services | tee short.yaml");
     assert_eq!(short.matches("kind: ExposedService").count(), 9, "{short}");
     assert!(!short.contains("kind: Gateway"), "{short}");
     shell("guideway diff -f short.yaml --prune --all --exit-code; guideway apply -f short.yaml --prune --all");
-    assert_eq!(shell("guideway export"), long);
+    assert_eq!(shell("guideway export"), before);
 }
 
 fn database_survives_a_power_cut(site: &mut Site, database: &Postgres) {

@@ -18,7 +18,10 @@ const MAY_SEE: [(&str, &[&str]); 41] = [
     ("state", &["compiler", "maglev", "plan", "resources", "status"]),
     ("identity", &[]),
     ("x509", &[]),
-    ("consensus", &["identity", "metrics", "plan", "resources", "state"]),
+    (
+        "consensus",
+        &["expose", "identity", "metrics", "plan", "resources", "state"],
+    ),
     ("log-file", &[]),
     ("accounting", &["log-file", "metrics", "plan"]),
     ("dataplane", &["accounting", "maglev", "metrics", "plan", "x509"]),
@@ -33,7 +36,7 @@ const MAY_SEE: [(&str, &[&str]); 41] = [
     ("import", &["resources"]),
     ("duties", &["plan", "resources", "state"]),
     ("oidc", &["https", "resources"]),
-    ("wire", &["expose", "plan", "resources", "state"]),
+    ("wire", &["plan", "resources", "state"]),
     (
         "api",
         &[
@@ -186,8 +189,8 @@ const DIRECTORIES: [&[&str]; 5] = [
 const LAYERS: [(&str, &str); 9] = [
     (
         "model/resources",
-        "level srv network pem quantity validation format kind settings meta probe quota resource duration object \
-         certificate sealing name inheritance schema fields generated decode mirror",
+        "level dialect srv network pem quantity validation format kind settings meta probe quota resource duration object \
+         certificate sealing name parts inheritance schema fields generated decode mirror",
     ),
     (
         "model/plan",

@@ -6,5 +6,6 @@ mod licenses;
 mod released_data;
 mod released_interfaces;
 mod released_logs;
+mod released_services;
 mod released_upgrade_protocol;
 mod same_endpoint;

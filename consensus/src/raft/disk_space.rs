@@ -221,6 +221,9 @@ impl WriteClass {
     /// Classifies a command.
     pub(crate) fn of(command: &Command) -> WriteClass {
         match command {
+            Command::Together(commands) if matches!(commands.first(), Some(Command::Finalize { .. })) => {
+                WriteClass::Members
+            }
             Command::InitCluster { .. }
             | Command::Create { .. }
             | Command::Replace { .. }
@@ -265,6 +268,7 @@ impl WriteClass {
             | Command::NodeUp { .. }
             | Command::NodeDown { .. }
             | Command::Finalize { .. }
+            | Command::StoreServices(_)
             | Command::RemoveNode { .. } => WriteClass::Members,
         }
     }

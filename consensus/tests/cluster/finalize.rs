@@ -85,6 +85,7 @@ async fn formats_change_only_after_finalize() {
         from,
         to: 12,
         changes: Vec::new(),
+        plain_services: Vec::new(),
     };
     assert_eq!(
         node.finalize(FinalizeMode::RefuseChanges).await.expect("ready"),

@@ -140,6 +140,7 @@ impl Affected {
             | Object::ClusterRoleBinding(_)
             | Object::KubernetesSource(_)
             | Object::OidcProvider(_)
+            | Object::ExposedService(_)
             | Object::FloatingAddress(_)
             | Object::AcmeIssuer(_)
             | Object::AcmeCertificate(_)

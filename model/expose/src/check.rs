@@ -2,9 +2,8 @@
 
 use std::sync::LazyLock;
 
-use guideway_resources::resource::{ActiveHealthCheckType, Backend, HealthCheck};
+use guideway_resources::resource::{ActiveHealthCheckType, HealthCheck};
 use guideway_resources::{Kind, fields};
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 /// The values of `healthCheck.active.type` that need no settings. UDP needs a request to send.
@@ -27,8 +26,6 @@ pub(crate) enum Check {
     DnsZone(String),
     Passive,
     Off,
-    /// The fields of `healthCheck` that an earlier run has set.
-    Stored(Value),
 }
 
 pub(crate) fn parse(text: &str) -> Result<Check, String> {
@@ -84,66 +81,38 @@ pub(crate) fn shown(health: Option<&HealthCheck>) -> Option<String> {
     parse(&text).is_ok().then_some(text)
 }
 
-/// [`Check::advice`] for the check that a Backend has.
-pub(crate) fn stored_advice(backend: &Backend) -> &'static [&'static str] {
-    let health = backend.spec.health_check.as_ref();
-    let Some(active) = health.and_then(|health| health.active.as_ref()) else {
-        return &[];
-    };
-    let needs_login = active.secret_ref.is_some() || backend.spec.single_writer.is_some();
-    advice(active.check_type, needs_login)
-}
-
-fn advice(check_type: ActiveHealthCheckType, needs_login: bool) -> &'static [&'static str] {
-    const PGBOUNCER: &str =
-        "PgBouncer logs every probe. To stop that, set in pgbouncer.ini: log_connections = 0, log_disconnections = 0";
-    match check_type {
-        ActiveHealthCheckType::PostgreSQL if needs_login => &[PGBOUNCER],
-        ActiveHealthCheckType::PostgreSQL => &[
-            "The check begins a login as `guideway`, which is not logged if pg_hba.conf asks the nodes for a password.",
-            "If it trusts them, run on the server: CREATE ROLE guideway LOGIN;",
-            PGBOUNCER,
-        ],
-        ActiveHealthCheckType::MySQL if needs_login => {
-            &["A replica must have read_only = ON, or the check takes it for a primary."]
-        }
-        ActiveHealthCheckType::MySQL => &[
-            "The check logs in as `guideway`. To keep that out of the server's log, run there: CREATE USER guideway@'%';",
-            "With require_secure_transport, run on MariaDB instead: SET GLOBAL log_warnings = 1;",
-        ],
-        ActiveHealthCheckType::Redis if needs_login => {
-            &["The check's user must be allowed to run PING: ACL SETUSER USER +ping"]
-        }
-        ActiveHealthCheckType::Redis => &[
-            "A server that asks for a password passes the check even while it loads its data. Give the check a login with --check-secret.",
-        ],
-        ActiveHealthCheckType::MQTT => {
-            &["Mosquitto logs every probe. To stop that, add to mosquitto.conf: connection_messages false"]
-        }
-        ActiveHealthCheckType::NTP => &[
-            "Each node probes every two seconds. Exempt the nodes from rate limits: `limited` in ntpd, `ratelimit` in chrony.",
-        ],
-        _ => &[],
-    }
-}
-
 impl Check {
-    fn active_type(&self) -> Option<ActiveHealthCheckType> {
-        ActiveHealthCheckType::deserialize(&self.manifest(&[])?["active"]["type"]).ok()
-    }
-
-    pub(crate) fn has_probe(&self) -> bool {
-        self.manifest(&[]).is_some_and(|health| health["active"].is_object())
-    }
-
-    pub(crate) fn logs_in(&self) -> bool {
-        self.active_type().is_some_and(|kind| kind.engine().is_some())
-    }
-
     /// The settings that servers need for the check, and how to keep the probes out of their logs.
     pub(crate) fn advice(&self, needs_login: bool) -> &'static [&'static str] {
-        self.active_type()
-            .map_or(&[], |check_type| advice(check_type, needs_login))
+        const PGBOUNCER: &str = "PgBouncer logs every probe. To stop that, set in pgbouncer.ini: log_connections = 0, log_disconnections = 0";
+        match self {
+            Check::Plain("PostgreSQL") if needs_login => &[PGBOUNCER],
+            Check::Plain("PostgreSQL") => &[
+                "The check begins a login as `guideway`, which is not logged if pg_hba.conf asks the nodes for a password.",
+                "If it trusts them, run on the server: CREATE ROLE guideway LOGIN;",
+                PGBOUNCER,
+            ],
+            Check::Plain("MySQL") if needs_login => {
+                &["A replica must have read_only = ON, or the check takes it for a primary."]
+            }
+            Check::Plain("MySQL") => &[
+                "The check logs in as `guideway`. To keep that out of the server's log, run there: CREATE USER guideway@'%';",
+                "With require_secure_transport, run on MariaDB instead: SET GLOBAL log_warnings = 1;",
+            ],
+            Check::Plain("Redis") if needs_login => {
+                &["The check's user must be allowed to run PING: ACL SETUSER USER +ping"]
+            }
+            Check::Plain("Redis") => &[
+                "A server that asks for a password passes the check even while it loads its data. Give the check a login with --check-secret.",
+            ],
+            Check::Plain("MQTT") => {
+                &["Mosquitto logs every probe. To stop that, add to mosquitto.conf: connection_messages false"]
+            }
+            Check::Plain("NTP") => &[
+                "Each node probes every two seconds. Exempt the nodes from rate limits: `limited` in ntpd, `ratelimit` in chrony.",
+            ],
+            _ => &[],
+        }
     }
 
     /// `healthCheck` of a Backend. A TLS or HTTPS check sends the first of `hostnames` that is no wildcard.
@@ -151,7 +120,6 @@ impl Check {
         let hostname = hostnames.iter().find(|name| !name.starts_with('*'));
         let active = match self {
             Check::Off => return None,
-            Check::Stored(fields) => return Some(fields.clone()),
             Check::Passive => return Some(json!({ "passive": {} })),
             Check::Plain(name) => json!({ "type": name }),
             Check::HttpPath(path) => json!({ "type": "HTTP", "http": { "path": path } }),

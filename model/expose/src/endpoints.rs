@@ -1,22 +1,30 @@
 //! The ports, the endpoints and their weights. An endpoint with the port 0 has the ports of the listeners.
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use guideway_resources::resource::BackendEndpoint;
+use guideway_resources::resource::{BackendEndpoint, ExposedService};
 use guideway_resources::{SERVER_NAME_RULE, is_server_name};
+use serde::Deserialize;
+use serde_json::{Value, json};
 
-use crate::check::Check;
-use crate::manifest::Protocol;
-use crate::request::MAX_ITEMS;
-use crate::{Error, Service, invalid};
+use crate::service::{MAX_ITEMS, Service};
+use crate::{Error, Naming, invalid, settings};
 
-#[derive(Clone, Debug)]
-pub(crate) struct Weight {
-    /// As in the request.
-    pub(crate) text: String,
-    pub(crate) endpoint: BackendEndpoint,
-    pub(crate) weight: u32,
+/// The fields by which an entry of `backend.endpoints` selects the endpoints that it refines.
+pub(crate) const ADDRESS_FIELDS: [&str; 3] = ["ip", "hostname", "port"];
+
+/// The fields of a Backend's endpoint that a field of the service writes, and that field.
+pub(crate) const OWN_FIELDS: [(&str, &str); 3] =
+    [("weight", "weights"), ("server", "endpoints"), ("backup", "standby")];
+
+/// The endpoints of a service that are gone after a change.
+pub fn removed_endpoints(before: &ExposedService, after: &ExposedService) -> Vec<String> {
+    let [before, after] = [before, after].map(|service| match Service::read(service, Naming::Fields) {
+        Ok(read) => read.endpoints_with_ports(),
+        Err(_) => Vec::new(),
+    });
+    let removed = before.iter().filter(|old| !after.iter().any(|new| overlap(old, new)));
+    removed.map(shown).collect()
 }
 
 /// Reads `[NAME=]HOST[:PORT]`.
@@ -63,9 +71,10 @@ pub(crate) fn standby(text: &str) -> Result<BackendEndpoint, String> {
     Ok(endpoint)
 }
 
-/// SRV records name their own ports.
-fn has_listener_ports(endpoint: &BackendEndpoint) -> bool {
-    endpoint.port == 0 && endpoint.srv.is_none()
+/// The address in an entry of `backend.endpoints`; `None` if it has SRV records, or is invalid.
+pub(crate) fn refined_by(entry: &Value) -> Option<BackendEndpoint> {
+    let selector = BackendEndpoint::deserialize(entry).ok()?;
+    selector.srv.is_none().then_some(selector)
 }
 
 fn share_port(one: &BackendEndpoint, other: &BackendEndpoint) -> bool {
@@ -74,11 +83,17 @@ fn share_port(one: &BackendEndpoint, other: &BackendEndpoint) -> bool {
 
 /// Whether two endpoints are on one host, and have the same port if both have one.
 pub(crate) fn overlap(one: &BackendEndpoint, other: &BackendEndpoint) -> bool {
-    one.ip == other.ip && one.hostname == other.hostname && one.srv == other.srv && share_port(one, other)
+    let is_same_name = match (&one.hostname, &other.hostname) {
+        (Some(one), Some(other)) => one
+            .trim_end_matches('.')
+            .eq_ignore_ascii_case(other.trim_end_matches('.')),
+        (one, other) => one == other,
+    };
+    one.ip == other.ip && is_same_name && share_port(one, other)
 }
 
 /// Whether a request's endpoint selects one of the service, by its address or by the name of its server.
-fn selects(selector: &BackendEndpoint, endpoint: &BackendEndpoint) -> bool {
+pub(crate) fn selects(selector: &BackendEndpoint, endpoint: &BackendEndpoint) -> bool {
     overlap(selector, endpoint)
         || (share_port(selector, endpoint) && endpoint.server.is_some() && selector.hostname == endpoint.server)
 }
@@ -93,11 +108,7 @@ pub(crate) fn shown_with_name(endpoint: &BackendEndpoint) -> String {
 
 /// An endpoint as a request has it.
 pub(crate) fn shown(endpoint: &BackendEndpoint) -> String {
-    let name = endpoint
-        .hostname
-        .as_ref()
-        .or(endpoint.srv.as_ref().map(|srv| &srv.name));
-    let name = name.cloned().unwrap_or_default();
+    let name = endpoint.hostname.clone().unwrap_or_default();
     match (endpoint.ip, endpoint.port) {
         (Some(ip), 0) => ip.to_string(),
         (Some(ip), port) => SocketAddr::new(ip, port).to_string(),
@@ -106,178 +117,72 @@ pub(crate) fn shown(endpoint: &BackendEndpoint) -> String {
     }
 }
 
-impl Service {
-    /// Adds and removes endpoints among the stored ones.
-    pub(crate) fn add_and_remove(&mut self) -> Result<(), Error> {
-        let has_route_per_port = self.has_route_per_port();
-        // A new server is usually like the others.
-        let ports = BTreeSet::from_iter(self.endpoints.iter().map(|one| one.port));
-        let usual_port = ports.first().copied().filter(|_| ports.len() == 1);
-        for removed in &self.removed {
-            let (text, stored) = (shown(removed), self.endpoints.iter().chain(&self.standbys));
-            if !stored.clone().any(|one| selects(removed, one)) {
-                let all = Vec::from_iter(stored.map(shown_with_name)).join(", ");
-                return Err(invalid(
-                    "removeEndpoints",
-                    format!("{text}: the service has no such endpoint; it has [{all}]"),
-                ));
-            }
-            if has_route_per_port && removed.port > 0 {
-                let rule = format!("{text}: omit the port, because each server has all ports of the service");
-                return Err(invalid("removeEndpoints", rule));
-            }
-            self.endpoints.retain(|one| !selects(removed, one));
-            self.standbys.retain(|one| !selects(removed, one));
-        }
-        for mut added in self.added.clone() {
-            if let Some(port) = usual_port.filter(|_| added.port == 0) {
-                added.port = port;
-            }
-            self.standbys.retain(|one| !overlap(one, &added));
-            match self.endpoints.iter_mut().find(|one| overlap(one, &added)) {
-                Some(known) if added.server.is_some() => known.server = added.server,
-                Some(_) => {}
-                None => self.endpoints.push(added),
-            }
-        }
-        if self.endpoints.is_empty() && !self.removed.is_empty() {
-            let add = self.naming.of("addEndpoints");
-            let rule = format!("would leave no endpoint; give another with {add}, or delete the service");
-            return Err(invalid("removeEndpoints", rule));
-        }
-        Ok(())
-    }
-
-    /// Checks the fields, once the omitted ones have their stored values, and gives the endpoints their weights.
-    pub(crate) fn complete(&mut self) -> Result<(), Error> {
-        if self.redirects() {
-            return self.check_redirect();
-        }
-        if let Some((field, rule)) = self.problem() {
-            return Err(invalid(field, rule));
-        }
-        // A server's weight goes first, so that one of its endpoints can have another.
-        self.weights.sort_by_key(|weight| weight.endpoint.port > 0);
-        for Weight { text, endpoint, weight } in &self.weights {
-            if self.has_route_per_port() && endpoint.port > 0 {
-                return Err(invalid(
-                    "weights",
-                    format!("{text}: omit the port, because a server has one weight for all"),
-                ));
-            }
-            let all = self.endpoints.iter_mut().chain(&mut self.standbys);
-            let is_of_listener = endpoint.port == 0 || endpoint.port == self.ports[0];
-            let own =
-                Vec::from_iter(all.filter(|given| selects(endpoint, given) && (given.port > 0 || is_of_listener)));
-            if own.is_empty() {
-                return Err(invalid(
-                    "weights",
-                    format!(
-                        "{text}: the service has no such endpoint; add it with {}",
-                        self.naming.of("endpoints")
-                    ),
-                ));
-            }
-            own.into_iter().for_each(|given| given.weight = *weight);
-        }
-        Ok(())
-    }
-
-    /// A redirect has no route, so only the settings of its listeners apply.
-    fn check_redirect(&self) -> Result<(), Error> {
-        let has_servers = !(self.endpoints.is_empty() && self.standbys.is_empty() && self.weights.is_empty());
-        let has_check = self.check.is_some() || self.check_interval.is_some() || self.check_secret.is_some();
-        let has_switch =
-            self.single_writer || self.close_on_down || self.acme || self.quic || self.certificate.is_some();
-        if self.ports.is_empty() {
-            Err(invalid("ports", "is required for a new service"))
-        } else if self.protocol() != Protocol::Tcp
-            || has_servers
-            || has_check
-            || has_switch
-            || self.has_backend_settings()
-        {
-            let others = ["ports", "addresses", "allow"]
-                .map(|field| self.naming.of(field))
-                .join(", ");
-            let policy = self.naming.of("clientPolicy");
-            let rule = format!("makes a service without endpoints, which takes only {others} and {policy}");
-            Err(invalid("redirectToHTTPS", rule))
-        } else {
-            Ok(())
-        }
-    }
-
-    /// The first field that contradicts the others, and its rule.
-    fn problem(&self) -> Option<(&'static str, String)> {
-        let has_ports = BTreeSet::from_iter(self.endpoints.iter().chain(&self.standbys).map(has_listener_ports));
-        let (is_tls, is_udp) = (self.protocol() == Protocol::Tls, self.is_udp());
-        let has_no_probe = is_udp || matches!(self.check, Some(Check::Off | Check::Passive));
-        let [hostnames, acme, certificate, allow, check, single_writer] =
-            ["hostnames", "acme", "certificate", "allow", "check", "singleWriter"].map(|field| self.naming.of(field));
-        Some(match self.ports.len() {
-            0 => ("ports", "is required for a new service".into()),
-            _ if self.endpoints.is_empty() => ("endpoints", "is required for a new service".into()),
-            _ if self.backend_endpoints().len() > MAX_ITEMS => (
-                "endpoints",
-                "must be at most 1000, counting each port of a server".into(),
-            ),
-            _ if is_tls && self.hostnames.is_empty() => ("hostnames", "is required for TLS".into()),
-            _ if !is_tls && !self.hostnames.is_empty() => ("hostnames", "is only for the protocol TLS".into()),
-            _ if self.acme && !is_tls => ("acme", format!("needs {hostnames}")),
-            _ if self.certificate.is_some() && !is_tls => {
-                ("certificate", format!("needs {hostnames}; \"*\" stands for any name"))
-            }
-            _ if self.certificate.is_some() && self.acme => ("certificate", format!("cannot be combined with {acme}")),
-            _ if self.acme && self.is_default_site() => (
-                "acme",
-                format!("cannot order a certificate for \"*\"; use {certificate}"),
-            ),
-            _ if self.quic && !is_tls => ("quic", format!("needs {hostnames}")),
-            _ if self.issuer.is_some() && !self.acme => ("issuer", format!("needs {acme}")),
-            _ if self.acl.is_some() && self.client_policy.get("authorization").is_some() => {
-                ("clientPolicy", format!("must not have authorization beside {allow}"))
-            }
-            _ if self.single_writer && (is_udp || self.quic) => {
-                ("singleWriter", "does not work with UDP or QUIC".into())
-            }
-            _ if self.close_on_down && has_no_probe => (
-                "closeOnDown",
-                format!("needs TCP and an active health check; give another {check}, or reset it"),
-            ),
-            _ if self.check_interval.is_some() && !self.check.as_ref().is_some_and(Check::has_probe) => (
-                "checkInterval",
-                format!("needs an active health check; give another {check}"),
-            ),
-            _ if self.check_secret.is_some() && !self.check.as_ref().is_some_and(Check::logs_in) => (
-                "checkSecret",
-                format!("needs {check} postgresql, mysql, galera or redis"),
-            ),
-            1 => return None,
-            count if count > BTreeSet::from_iter(&self.ports).len() => ("ports", "has a port twice".into()),
-            _ if is_tls || self.single_writer => {
-                ("ports", format!("must be one port with {hostnames} or {single_writer}"))
-            }
-            _ if has_ports.len() > 1 => (
-                "endpoints",
-                "with several ports, give a port for every endpoint or for none".into(),
-            ),
-            _ => return None,
-        })
-    }
-
+impl Service<'_> {
+    /// Whether each port leads to the same port of the servers, which takes a route of its own.
     pub(crate) fn has_route_per_port(&self) -> bool {
-        self.ports.len() > 1 && self.endpoints.iter().any(has_listener_ports)
+        self.spec.ports.len() > 1 && self.endpoints.iter().any(|endpoint| endpoint.port == 0)
     }
 
-    /// `spec.endpoints` of the Backend.
-    pub(crate) fn backend_endpoints(&self) -> Vec<BackendEndpoint> {
+    pub(crate) fn has_srv_endpoints(&self) -> bool {
+        self.refinements().iter().any(|entry| entry.get("srv").is_some())
+    }
+
+    /// The entries of `backend.endpoints`.
+    fn refinements(&self) -> &[Value] {
+        let entries = self.spec.backend.get("endpoints").and_then(Value::as_array);
+        entries.map_or(&[], Vec::as_slice)
+    }
+
+    /// Gives each endpoint the weight of the most specific key: one with a port before one without, and an address before a name.
+    pub(crate) fn apply_weights(&mut self) -> Result<(), Error> {
+        if self.spec.weights.len() > MAX_ITEMS {
+            return Err(invalid("weights", format!("must have at most {MAX_ITEMS} items")));
+        }
+        let has_route_per_port = self.has_route_per_port();
+        let first_port = self.spec.ports[0];
+        let mut chosen: Vec<Option<((bool, bool), &str)>> = vec![None; self.endpoints.len()];
+        for (text, &weight) in &self.spec.weights {
+            let refuse = |rule: String| Err(invalid("weights", format!("{text}: {rule}")));
+            let selector = endpoint(text).map_err(|rule| invalid("weights", format!("{text:?} {rule}")))?;
+            if has_route_per_port && selector.port > 0 {
+                return refuse("omit the port, because a server has one weight for all".to_owned());
+            }
+            let mut is_used = false;
+            for (listed, chosen) in self.endpoints.iter_mut().zip(&mut chosen) {
+                let has_port = listed.port > 0 || selector.port == 0 || selector.port == first_port;
+                if !has_port || !selects(&selector, listed) {
+                    continue;
+                }
+                is_used = true;
+                let specificity = (selector.port > 0, overlap(&selector, listed));
+                match *chosen {
+                    Some((known, _)) if known > specificity => {}
+                    Some((known, other)) if known == specificity && listed.weight != weight => {
+                        return refuse(format!(
+                            "{other} is the same endpoint with another weight; remove one of them"
+                        ));
+                    }
+                    _ => {
+                        listed.weight = weight;
+                        *chosen = Some((specificity, text));
+                    }
+                }
+            }
+            if !is_used {
+                let field = self.naming.of("endpoints");
+                return refuse(format!("the service has no such endpoint; add it with {field}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// The endpoints, with one for each port of the service where they name none.
+    fn endpoints_with_ports(&self) -> Vec<BackendEndpoint> {
         let mut endpoints = Vec::new();
-        for endpoint in self.endpoints.iter().chain(&self.standbys) {
-            let ports = if has_listener_ports(endpoint) {
-                &self.ports[..]
-            } else {
-                &[endpoint.port]
+        for endpoint in &self.endpoints {
+            let ports = match endpoint.port {
+                0 => &self.spec.ports[..],
+                _ => &[endpoint.port],
             };
             endpoints.extend(ports.iter().map(|port| BackendEndpoint {
                 port: *port,
@@ -286,6 +191,55 @@ impl Service {
         }
         endpoints
     }
+
+    /// `spec.endpoints` of the Backend: the standbys last, and SRV records after the listed endpoints of their role.
+    pub(crate) fn backend_endpoints(&self) -> Result<Vec<Value>, Error> {
+        let listed = self.endpoints_with_ports();
+        let mut entries = Vec::from_iter(listed.iter().map(without_default_weight));
+        for (index, refinement) in self.refinements().iter().enumerate() {
+            let Some(selector) = refined_by(refinement) else {
+                entries.push(refinement.clone());
+                continue;
+            };
+            let path = format!("backend.endpoints[{index}]");
+            if let Some((name, field)) = OWN_FIELDS.iter().find(|(name, _)| refinement.get(name).is_some()) {
+                return Err(invalid(
+                    &path,
+                    format!("must not have {name}; use {}", self.naming.of(field)),
+                ));
+            }
+            let mut added = refinement.clone();
+            if let Value::Object(fields) = &mut added {
+                fields.retain(|name, _| !ADDRESS_FIELDS.contains(&name.as_str()));
+            }
+            let mut is_used = false;
+            for (_, entry) in listed
+                .iter()
+                .zip(&mut entries)
+                .filter(|(one, _)| overlap(&selector, one))
+            {
+                settings::add(entry, &added, &path)?;
+                is_used = true;
+            }
+            if !is_used {
+                let field = self.naming.of("endpoints");
+                let rule = format!("must have the ip or hostname of an endpoint in {field}, or else srv");
+                return Err(invalid(&path, rule));
+            }
+        }
+        entries.sort_by_key(|entry| entry["backup"] == true);
+        Ok(entries)
+    }
+}
+
+fn without_default_weight(endpoint: &BackendEndpoint) -> Value {
+    let mut entry = json!(endpoint);
+    if endpoint.weight == 1
+        && let Value::Object(fields) = &mut entry
+    {
+        fields.shift_remove("weight");
+    }
+    entry
 }
 
 #[cfg(test)]

@@ -1,81 +1,49 @@
-//! A service as users think of it, and the objects that it stands for: a Backend, a Gateway, routes, policies and a certificate.
+//! An ExposedService and its parts: a Backend, a Gateway, routes, policies and a certificate.
 //!
-//! It is pure. The API serves it as the kind ExposedService. The command line calls it only for a dry run without a cluster.
+//! It is pure. [`expand`] gives the parts of a service, and [`collapse`] the service that has exactly some parts. Neither depends on who
+//! wrote an object, or how. [`patch`] applies the partial update that `guideway expose` sends.
 #![forbid(unsafe_code)]
 
-mod applied;
 mod check;
-mod describe;
+mod collapse;
+mod conditions;
 mod endpoints;
+mod expand;
+mod health;
+mod listeners;
 mod manifest;
 mod naming;
-mod objects;
-mod policy;
+mod origin;
+mod patch;
 mod ports;
-mod request;
-mod stored;
-mod update;
+mod service;
+mod settings;
+mod written;
 
-use guideway_resources::resource::{Authorization, BackendEndpoint};
-use guideway_resources::{Kind, Object};
-use serde_json::Value;
+use guideway_resources::validation::{Cause, CauseReason};
 
-use self::check::Check;
-use self::endpoints::Weight;
-use self::manifest::Protocol;
-
-pub use self::describe::{addresses, describe, rejection};
-pub use self::manifest::identity;
+pub use self::collapse::{Mismatch, collapse, collapse_unstored, has_no_settings, mismatch};
+pub use self::conditions::{addresses, rejection};
+pub use self::endpoints::removed_endpoints;
+pub use self::expand::{Expansion, Part, expand, part_kinds};
+pub use self::listeners::{LISTENER_NAMES, keep_listener_names};
 pub use self::naming::Naming;
-pub use self::policy::{backend_settings, client_settings};
-pub use self::request::{Forwarding, Setting, Spec, dns_label};
-pub use self::stored::belongs_to;
+pub use self::origin::{cause_in_service, warning_in_service};
+pub use self::patch::{Directives, Setting, patch};
+pub use self::ports::{admit, advice};
+pub use self::service::dns_label;
+pub use self::written::{check_restrictions, fewest_parts};
 
-/// The label of a service's objects; its value is the service's name.
-pub const LABEL: &str = "guideway.dev/expose";
-
-/// The field manager. It is not that of `guideway apply`, so that an update keeps the fields that were added since.
+/// The field manager of the parts. A node of 0.6.0 keeps only this manager's fields when it updates a service.
 pub const MANAGER: &str = "guideway-expose";
 
-/// The field manager of `guideway apply`.
-pub const APPLY_MANAGER: &str = "guideway";
+/// `spec.forwarding.mode` of a BackendTrafficPolicy.
+pub type Forwarding = guideway_resources::resource::ForwardingMode;
 
-/// The field manager of the dashboard's dialogs. A service takes its fields over, so that Guideway's own clients never conflict.
-pub const DASHBOARD_MANAGER: &str = "guideway-dashboard";
-
-/// The kinds of a service's objects, in the order of their deletion.
-pub const KINDS: [Kind; 8] = [
-    Kind::BackendTrafficPolicy,
-    Kind::TcpRoute,
-    Kind::UdpRoute,
-    Kind::TlsRoute,
-    Kind::Gateway,
-    Kind::ClientTrafficPolicy,
-    Kind::Backend,
-    Kind::AcmeCertificate,
-];
-
-/// The change that a request makes.
-#[derive(Debug)]
-pub struct Plan {
-    /// Manifests for a server-side apply by [`MANAGER`]. The Backend is the first, if there is one.
-    pub objects: Vec<Value>,
-    /// The stored objects that the service no longer has: an ACMECertificate, the policy of its ACL, or the routes of other ports.
-    pub deletions: Vec<Value>,
-    /// The addresses that the Gateway asks for; `None` if its manifest omits the field.
-    pub addresses: Option<Vec<String>>,
-    /// The stored endpoints that the service no longer has.
-    pub removed_endpoints: Vec<String>,
-    /// Whether `guideway apply` has written the objects from an export, so that its fields are taken over.
-    pub is_exported: bool,
-    /// Advice for a new service or a new check: the settings that its servers need, and how to keep its probes out of their logs.
-    pub advice: Vec<String>,
-}
-
-/// Why a request makes no change.
+/// Why a service, or a change to it, is refused.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The request is wrong, in itself or for the stored service.
+    /// A field is wrong, in itself or beside another.
     #[error("{field}: {rule}")]
     Invalid {
         /// The path, such as `spec.ports`.
@@ -83,14 +51,14 @@ pub enum Error {
         /// The rule and the remedy. It names other fields in the request's [`Naming`].
         rule: String,
     },
-    /// One of the names is taken by an object without the label.
-    #[error("{object} exists and is not part of an exposed service; choose another name, or change that object itself")]
-    NameTaken {
-        /// Such as `backend/db`.
-        object: String,
-    },
-    /// The service exists with another protocol.
-    #[error("{name} is already exposed over {protocol}; choose another name, or delete that service first")]
+    /// Fields break the rules of the parts that they are written to. The causes have the service's paths.
+    #[error("{}", Vec::from_iter(.0.iter().map(|cause| format!("{}: {}", cause.field, cause.message))).join("; "))]
+    InvalidParts(Vec<Cause>),
+    /// A partial update would turn a TCP service into a UDP service, or the reverse. Its author more likely wants both.
+    #[error(
+        "{name} is already exposed over {protocol}; choose another name for a second service, or change this one with `guideway edit \
+         exposedservice {name}`"
+    )]
     OtherProtocol {
         /// The service's name.
         name: String,
@@ -99,67 +67,20 @@ pub enum Error {
     },
 }
 
-/// A request, which then gets the stored values of the fields that it omits.
-#[derive(Debug, Default)]
-#[expect(clippy::struct_excessive_bools, reason = "the switches of a request")]
-struct Service {
-    name: String,
-    namespace: String,
-    naming: Naming,
-    protocol: Option<Protocol>,
-    ports: Vec<u16>,
-    endpoints: Vec<BackendEndpoint>,
-    added: Vec<BackendEndpoint>,
-    removed: Vec<BackendEndpoint>,
-    weights: Vec<Weight>,
-    standbys: Vec<BackendEndpoint>,
-    single_writer: bool,
-    hostnames: Vec<String>,
-    acme: bool,
-    issuer: Option<String>,
-    quic: bool,
-    addresses: Vec<String>,
-    acl: Option<Authorization>,
-    check: Option<Check>,
-    check_interval: Option<String>,
-    check_secret: Option<String>,
-    close_on_down: bool,
-    forwarding: Option<Forwarding>,
-    preserve_client_address: bool,
-    affinity: bool,
-    affinity_group: Option<String>,
-    idle_timeout: Option<String>,
-    proxy_protocol: Option<String>,
-    certificate: Option<String>,
-    redirect: Option<bool>,
-    /// Null or an object, like the next.
-    client_policy: Value,
-    backend_policy: Value,
-    reset: Vec<Setting>,
-}
-
-/// Whether [`plan`] needs a stored object of one of the [`KINDS`], given its name.
-pub fn may_belong(service: &str, object: &str) -> bool {
-    let is_port = |suffix: &str| suffix.strip_prefix('-').is_some_and(|port| port.parse::<u16>().is_ok());
-    object
-        .strip_prefix(service)
-        .is_some_and(|suffix| suffix.is_empty() || is_port(suffix))
-}
-
-/// Plans a request. `spec` is the JSON of a [`Spec`], and `stored` has the namespace's objects that [`may_belong`] selects.
-///
-/// # Errors
-/// The request is invalid, or its names are taken.
-pub fn plan(namespace: &str, name: &str, spec: &Value, stored: &[Object], naming: Naming) -> Result<Plan, Error> {
-    Service::read(namespace, name, spec, naming)?.plan(stored)
-}
-
-/// Like [`plan`] for a service in a file, which is complete: a setting that it omits returns to its default.
-///
-/// # Errors
-/// The service is invalid, or its names are taken.
-pub fn plan_whole(namespace: &str, name: &str, spec: &Value, stored: &[Object]) -> Result<Plan, Error> {
-    Service::read(namespace, name, spec, Naming::Fields)?.plan_whole(stored)
+impl Error {
+    /// The fields and their rules.
+    pub fn into_causes(self) -> Vec<Cause> {
+        let cause = |field: String, message: String| Cause {
+            field,
+            reason: CauseReason::FieldValueInvalid,
+            message,
+        };
+        match self {
+            Error::Invalid { field, rule } => vec![cause(field, rule)],
+            Error::InvalidParts(causes) => causes,
+            Error::OtherProtocol { .. } => vec![cause("spec.protocol".to_owned(), self.to_string())],
+        }
+    }
 }
 
 /// Checks the text of an endpoint, for a parser of flags.

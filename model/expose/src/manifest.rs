@@ -1,18 +1,15 @@
-//! Builds the manifests of each kind.
+//! Builds the pieces of the parts' manifests.
 
 use std::net::IpAddr;
 
-use guideway_resources::Object;
-use guideway_resources::resource::{BackendEndpoint, BackendSpec};
+use guideway_resources::Kind;
+use guideway_resources::resource::Listener;
 use serde_json::{Value, json};
 
-const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
-const GATEWAY_API: &str = "gateway.networking.k8s.io/v1";
-pub(crate) const GUIDEWAY_API: &str = "guideway.dev/v1alpha1";
+use crate::listeners::Slot;
 
-/// The protocol of a listener, which determines the kind of its routes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
-#[serde(rename_all = "UPPERCASE")]
+/// The protocol of a service, which determines the kind of its routes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     Tcp,
     Udp,
@@ -28,16 +25,27 @@ impl Protocol {
         }
     }
 
-    pub(crate) fn route_kind(self) -> String {
-        format!("{}Route", self.name())
+    pub(crate) fn route_kind(self) -> Kind {
+        match self {
+            Protocol::Tcp => Kind::TcpRoute,
+            Protocol::Udp => Kind::UdpRoute,
+            Protocol::Tls => Kind::TlsRoute,
+        }
     }
 }
 
-/// An entry of a Gateway's `spec.listeners`. A TLS listener passes TLS through.
-pub(crate) fn listener(name: &str, protocol: Protocol, port: u16) -> Value {
-    let mut listener = json!({ "name": name, "protocol": protocol.name(), "port": port });
-    if protocol == Protocol::Tls {
-        listener["tls"] = json!({ "mode": "Passthrough" });
+/// An entry of a Gateway's `spec.listeners`. A TLS listener terminates TLS if there is a Secret, and QUIC always passes through.
+pub(crate) fn listener(slot: &Slot, secret: Option<&str>) -> Value {
+    let mut listener = json!({ "name": slot.name, "protocol": slot.protocol, "port": slot.port });
+    match (slot.protocol, secret) {
+        ("TLS", Some(secret)) => {
+            listener["tls"] = json!({ "mode": "Terminate", "certificateRefs": [{ "name": secret }] });
+        }
+        ("TLS" | Listener::QUIC, _) => listener["tls"] = json!({ "mode": "Passthrough" }),
+        _ => {}
+    }
+    if let Some(hostname) = &slot.hostname {
+        listener["hostname"] = json!(hostname);
     }
     listener
 }
@@ -50,67 +58,41 @@ fn address(text: &str) -> Value {
     }
 }
 
-/// A Gateway of Guideway's class. Without addresses it gets the default ones.
-pub(crate) fn gateway(metadata: &Value, addresses: Option<Vec<String>>, listeners: &[Value]) -> Value {
+/// `spec` of a Gateway of Guideway's class. Without addresses it gets the default ones.
+pub(crate) fn gateway(addresses: &[String], listeners: Value) -> Value {
     let mut spec = json!({ "gatewayClassName": "guideway" });
-    if let Some(addresses) = addresses {
+    if !addresses.is_empty() {
         spec["addresses"] = addresses.iter().map(|text| address(text)).collect();
     }
-    spec["listeners"] = json!(listeners);
-    object(GATEWAY_API, "Gateway", metadata, &spec)
+    spec["listeners"] = listeners;
+    spec
 }
 
-/// A route from a Gateway to a Backend of its namespace. Only a TLSRoute has hostnames.
-pub(crate) fn route(metadata: &Value, protocol: Protocol, gateway: &str, hostnames: &[String], backend: &str) -> Value {
-    let mut spec = json!({ "parentRefs": [{ "name": gateway }] });
+/// `spec` of a route from a service's Gateway to its Backend. Only a TLSRoute has hostnames.
+pub(crate) fn route(service: &str, hostnames: &[String]) -> Value {
+    let mut spec = json!({ "parentRefs": [{ "name": service }] });
     if !hostnames.is_empty() {
         spec["hostnames"] = json!(hostnames);
     }
-    spec["rules"] = json!([{ "backendRefs": [{ "group": "guideway.dev", "kind": "Backend", "name": backend }] }]);
-    object(GATEWAY_API, &protocol.route_kind(), metadata, &spec)
+    spec["rules"] = json!([{ "backendRefs": [target(Kind::Backend, service)] }]);
+    spec
 }
 
-pub(crate) fn backend(metadata: &Value, endpoints: Vec<BackendEndpoint>, health_check: Option<Value>) -> Value {
-    let spec = BackendSpec {
-        endpoints,
-        ..BackendSpec::default()
+/// A reference to an object of the same namespace.
+pub(crate) fn target(kind: Kind, name: &str) -> Value {
+    let info = kind.info();
+    json!({ "group": info.group, "kind": info.name, "name": name })
+}
+
+pub(crate) fn object(kind: Kind, metadata: Value, spec: Value) -> Value {
+    let info = kind.info();
+    // Only the older version of a TLSRoute can take all names of its listeners.
+    let version = match kind {
+        Kind::TlsRoute if spec.get("hostnames").is_none() => "v1alpha2",
+        _ => info.version,
     };
-    let mut spec = spec.to_manifest();
-    if let Some(health_check) = health_check {
-        spec["healthCheck"] = health_check;
-    }
-    object(GUIDEWAY_API, "Backend", metadata, &spec)
-}
-
-/// A BackendTrafficPolicy for a route, without settings; the caller adds them to `spec`.
-pub(crate) fn backend_traffic_policy(metadata: &Value, protocol: Protocol, route: &str) -> Value {
-    let spec = json!({ "targetRefs": [{ "group": GATEWAY_GROUP, "kind": protocol.route_kind(), "name": route }] });
-    object(GUIDEWAY_API, "BackendTrafficPolicy", metadata, &spec)
-}
-
-/// A ClientTrafficPolicy for a Gateway, without settings.
-pub(crate) fn client_traffic_policy(metadata: &Value, gateway: &str) -> Value {
-    let spec = json!({ "targetRefs": [{ "group": GATEWAY_GROUP, "kind": "Gateway", "name": gateway }] });
-    object(GUIDEWAY_API, "ClientTrafficPolicy", metadata, &spec)
-}
-
-pub(crate) fn object(api_version: &str, kind: &str, metadata: &Value, spec: &Value) -> Value {
-    json!({ "apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec })
-}
-
-/// Whether a manifest has the kind and the name of a stored object.
-pub(crate) fn is_for(manifest: &Value, object: &Object) -> bool {
-    manifest["kind"] == object.kind().info().name && manifest["metadata"]["name"] == object.meta().name
-}
-
-/// Identifies a stored object, for a deletion.
-pub fn identity(object: &Object) -> Value {
-    let metadata = json!({"name": object.meta().name, "namespace": object.meta().namespace});
-    let info = object.kind().info();
-    json!({"apiVersion": info.api_version(), "kind": info.name, "metadata": metadata})
-}
-
-/// `gateway/db`
-pub(crate) fn reference(object: &Object) -> String {
-    format!("{}/{}", object.kind().info().name.to_lowercase(), object.meta().name)
+    let mut object = json!({ "apiVersion": info.api_version_as(version), "kind": info.name });
+    object["metadata"] = metadata;
+    object["spec"] = spec;
+    object
 }

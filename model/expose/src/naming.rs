@@ -12,6 +12,9 @@ const FLAGS: [(&str, &str); 8] = [
     ("addresses", "address"),
 ];
 
+/// The fields that have no flag.
+const WITHOUT_FLAG: [&str; 4] = ["protocol", "deny", "backend", "backendTLS"];
+
 /// The terms in which the user has written the request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Naming {
@@ -23,10 +26,14 @@ pub enum Naming {
 }
 
 impl Naming {
-    /// The name of a field of [`Spec`](crate::Spec).
+    /// The name of a field of a service's `spec`, or of a path in one.
     pub fn of(self, field: &str) -> String {
-        if self == Naming::Fields {
+        let first = field.split(['.', '[']).next().unwrap_or_default();
+        if self == Naming::Fields || WITHOUT_FLAG.contains(&first) {
             return format!("spec.{field}");
+        }
+        if first != field {
+            return format!("{} {}", self.of(first), field[first.len()..].trim_start_matches('.'));
         }
         if let Some((_, flag)) = FLAGS.iter().find(|(name, _)| *name == field) {
             return format!("--{flag}");

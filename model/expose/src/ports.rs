@@ -1,7 +1,10 @@
 //! Well-known ports whose servers need more than the defaults.
 
-use crate::stored::Stored;
-use crate::{Error, Forwarding, Service, Setting, check, invalid};
+use guideway_resources::resource::ExposedService;
+
+use crate::check::Check;
+use crate::service::Service;
+use crate::{Error, Forwarding, Naming, invalid, settings};
 
 /// The setting that a server needs in its service.
 #[derive(Clone, Copy)]
@@ -63,89 +66,104 @@ const TRUSTING: [(u16, &str); 5] = [
 ];
 const OPEN_RELAY: &str = "a mail server that trusts its subnet would become an open relay";
 
-impl Service {
+/// Refuses a change that makes a service unsafe on a well-known port. What the stored service does already stays possible.
+///
+/// # Errors
+/// The field that is needed, or the service is invalid.
+pub fn admit(service: &ExposedService, stored: Option<&ExposedService>, naming: Naming) -> Result<(), Error> {
+    let service = Service::read(service, naming)?;
+    let stored = stored.and_then(|stored| Service::read(stored, naming).ok());
+    service.check_client_address(stored.as_ref())?;
+    service.check_writer_port(stored.as_ref())
+}
+
+/// The settings that the servers need, and how to keep the probes out of their logs. The advice on ports is for a new service, and
+/// that on the check also for an update that changes what the servers see of it.
+pub fn advice(service: &ExposedService, stored: Option<&ExposedService>) -> Vec<String> {
+    let Ok(service) = Service::read(service, Naming::Fields) else {
+        return Vec::new();
+    };
+    let mut advice = Vec::new();
+    if stored.is_none() {
+        advice.extend(service.port_advice());
+    }
+    let stored = stored.and_then(|stored| Service::read(stored, Naming::Fields).ok());
+    if stored.is_none_or(|stored| stored.check_advice() != service.check_advice()) {
+        advice.extend(service.check_advice());
+    }
+    advice.into_iter().map(str::to_owned).collect()
+}
+
+impl Service<'_> {
     fn has_port(&self, port: u16) -> bool {
-        self.ports.contains(&port) || self.endpoints.iter().any(|endpoint| endpoint.port == port)
+        self.spec.ports.contains(&port) || self.endpoints.iter().any(|endpoint| endpoint.port == port)
     }
 
     fn shows_clients(&self) -> bool {
-        self.preserve_client_address
+        self.spec.preserve_client_address
             || self.proxy_protocol.is_some()
-            || self.forwarding == Some(Forwarding::DirectReturn)
+            || self.spec.forwarding == Some(Forwarding::DirectReturn)
     }
 
-    /// Refuses to let every client reach such a server from the load balancer's address, unless the stored service does so already.
-    pub(crate) fn check_client_address(&self, objects: &Stored<'_>, reset: &[Setting]) -> Result<(), Error> {
-        let stored = objects.describe();
-        let stored = stored.as_ref();
-        let had_acl = (objects.client_policy).is_some_and(|policy| policy.spec.authorization.is_some());
-        let was_open = |port: u16| {
-            stored.is_some_and(|old| {
-                let mut endpoints = old.endpoints.iter();
-                (old.ports.contains(&port) || endpoints.any(|endpoint| endpoint.ends_with(&format!(":{port}"))))
-                    && !(had_acl
-                        || old.preserve_client_address
-                        || old.proxy_protocol.is_some()
-                        || old.forwarding == Some(Forwarding::DirectReturn))
-            })
+    /// Whether every client reaches this port of the servers from the load balancer's address, although the user has not said so.
+    fn is_open(&self, port: u16) -> bool {
+        let names_clients = !self.spec.allow.is_empty() || self.spec.client_policy.contains_key("authorization");
+        self.has_port(port) && !self.spec.redirect_to_https && !names_clients && !self.shows_clients()
+    }
+
+    fn check_client_address(&self, stored: Option<&Service<'_>>) -> Result<(), Error> {
+        let is_opened = |port| self.is_open(port) && !stored.is_some_and(|stored| stored.is_open(port));
+        let Some((port, consequence)) = TRUSTING.into_iter().find(|(port, _)| is_opened(*port)) else {
+            return Ok(());
         };
-        // Another field manager may have set the ACL or the mode, and then they stay.
-        let keeps = |setting| !reset.contains(&setting);
-        let stays_closed = (had_acl && keeps(Setting::Allow))
-            || stored.is_some_and(|old| {
-                (old.preserve_client_address && keeps(Setting::PreserveClientAddress))
-                    || (old.proxy_protocol.is_some() && keeps(Setting::ProxyProtocol))
-                    || (old.forwarding == Some(Forwarding::DirectReturn)
-                        && self.forwarding.is_none()
-                        && keeps(Setting::Forwarding))
-            });
-        let mut ports = TRUSTING.into_iter();
-        match ports.find(|(port, _)| self.has_port(*port) && !was_open(*port)) {
-            Some((port, consequence))
-                if self.acl.is_none()
-                    && self.client_policy.get("authorization").is_none()
-                    && !self.shows_clients()
-                    && !stays_closed =>
-            {
-                let [header, preserve, allow] =
-                    ["proxyProtocol", "preserveClientAddress", "allow"].map(|field| self.naming.of(field));
-                let rule = format!(
-                    "is required on port {port}, because the servers see the load balancer's address in place of their clients', and \
-                     {consequence}; name the clients, or use {header} or {preserve}. If the servers do not trust that address, use \
-                     {allow} any"
-                );
-                Err(invalid("allow", rule))
-            }
-            _ => Ok(()),
-        }
+        let [header, preserve, allow] =
+            ["proxyProtocol", "preserveClientAddress", "allow"].map(|field| self.naming.of(field));
+        let rule = format!(
+            "is required on port {port}, because the servers see the load balancer's address in place of their clients', and \
+             {consequence}; name the clients, or use {header} or {preserve}. If the servers do not trust that address, use \
+             {allow} any"
+        );
+        Err(invalid("allow", rule))
+    }
+
+    /// Whether it is a single writer, and no field says which check finds that.
+    fn elects_by_default_check(&self) -> bool {
+        let mut others = [&self.spec.backend, &self.spec.backend_policy].into_iter();
+        let names_probe = others.any(|settings| settings::get(settings, "healthCheck.active.type").is_some());
+        self.spec.single_writer && self.check.is_none() && !names_probe
     }
 
     /// Refuses to make a database a single writer by the default check, which a replica passes too.
-    pub(crate) fn check_writer_port(&self, stored: &Stored<'_>) -> Result<(), Error> {
-        let is_default = stored.backend.is_none() || check::shown(stored.health_check()).as_deref() == Some("tcp");
-        match DATABASES
-            .into_iter()
-            .find(|(port, _)| is_default && self.has_port(*port))
-        {
-            Some((port, value)) => {
-                let [single_writer, check, secret] =
-                    ["singleWriter", "check", "checkSecret"].map(|field| self.naming.of(field));
-                let rule = format!(
-                    "is required with {single_writer} on port {port}, because a replica accepts connections too; \
-                     use {check} {value}, with {secret}"
-                );
-                Err(invalid("check", rule))
-            }
-            None => Ok(()),
+    fn check_writer_port(&self, stored: Option<&Service<'_>>) -> Result<(), Error> {
+        let did_so = |stored: &Service<'_>| {
+            stored.elects_by_default_check() || (stored.spec.single_writer && stored.check == Some(Check::Plain("TCP")))
+        };
+        if !self.elects_by_default_check() || stored.is_some_and(did_so) {
+            return Ok(());
         }
+        let Some((port, value)) = DATABASES.into_iter().find(|(port, _)| self.has_port(*port)) else {
+            return Ok(());
+        };
+        let [single_writer, check, secret] =
+            ["singleWriter", "check", "checkSecret"].map(|field| self.naming.of(field));
+        let rule = format!(
+            "is required with {single_writer} on port {port}, because a replica accepts connections too; \
+             use {check} {value}, with {secret}"
+        );
+        Err(invalid("check", rule))
+    }
+
+    fn check_advice(&self) -> &'static [&'static str] {
+        let needs_login = self.spec.check_secret.is_some() || self.spec.single_writer;
+        self.check.as_ref().map_or(&[], |check| check.advice(needs_login))
     }
 
     /// One line for each need that the service's ports, or those of its endpoints, suggest and that it does not meet.
-    pub(crate) fn port_advice(&self) -> impl Iterator<Item = &'static str> {
+    fn port_advice(&self) -> impl Iterator<Item = &'static str> {
         let is_met = |need| match need {
             Need::ClientAddress => self.shows_clients(),
-            Need::Affinity => self.affinity || self.affinity_group.is_some() || self.endpoints.len() < 2,
-            Need::Login => self.check_secret.is_some(),
+            Need::Affinity => self.has_affinity() || self.spec.endpoints.len() < 2,
+            Need::Login => self.spec.check_secret.is_some(),
         };
         let unmet = KNOWN
             .into_iter()

@@ -1,35 +1,48 @@
-//! Requests for new services. Updates need field managers, so the API's tests have those.
+//! The expansion of a service, its inverse, and partial updates.
 
 use guideway_resources::object::FieldValidation;
-use serde_json::json;
+use guideway_resources::resource::{ExposedService, ExposedServiceSpec};
+use guideway_resources::{Kind, Object};
+use serde_json::{Value, json};
 
 use super::*;
 
-fn db(mut spec: Value) -> Result<Plan, Error> {
+/// The service `db`, with a port and an endpoint unless `spec` has its own.
+fn service(mut spec: Value) -> Result<ExposedService, Error> {
     for (field, usual) in [("ports", json!([5432])), ("endpoints", json!(["10.0.0.1:5432"]))] {
-        if spec.get(field).is_none() {
+        if spec.get(field).is_none() && spec.get("redirectToHTTPS").is_none() {
             spec[field] = usual;
         }
     }
-    plan("shop", "db", &spec, &[], Naming::Fields)
+    check_restrictions(&spec)?;
+    let manifest = json!({
+        "apiVersion": "guideway.dev/v1alpha1", "kind": "ExposedService", "metadata": {"namespace": "shop", "name": "db"}, "spec": spec,
+    });
+    match Object::decode(Kind::ExposedService, manifest, FieldValidation::Strict) {
+        Ok(decoded) => match decoded.object {
+            Object::ExposedService(service) => Ok(ExposedService::clone(&service)),
+            other => panic!("{other:?}"),
+        },
+        Err(causes) => Err(Error::InvalidParts(causes)),
+    }
 }
 
-/// The objects of a new service, as the API stores them.
-fn stored(spec: Value) -> Vec<Object> {
-    let decode = |manifest: Value| {
-        let kind = KINDS.into_iter().find(|kind| manifest["kind"] == kind.info().name);
-        Object::decode(kind.expect("a kind"), manifest, FieldValidation::Strict)
-            .expect("valid")
-            .object
-    };
-    db(spec).expect("a plan").objects.into_iter().map(decode).collect()
+/// The parts of a new service.
+fn db(spec: Value) -> Result<Vec<Object>, Error> {
+    let service = service(spec)?;
+    let expansion = expand(&service, Naming::Fields)?;
+    admit(&service, None, Naming::Fields)?;
+    Ok(expansion.parts.into_iter().map(|part| part.object).collect())
 }
 
-/// The same objects, written by other means.
-fn foreign(spec: Value) -> Vec<Object> {
-    let mut objects = stored(spec);
-    objects.iter_mut().for_each(|object| object.meta_mut().labels.clear());
-    objects
+fn spec_of(parts: &[Object], kind: Kind) -> Value {
+    let part = parts.iter().find(|part| part.kind() == kind);
+    part.expect("a part of that kind").encode("v1")["spec"].take()
+}
+
+fn collapsed(parts: &[Object]) -> Result<ExposedService, Mismatch> {
+    let key = guideway_resources::name::Name::new("shop", "db").key(Kind::ExposedService);
+    collapse_unstored(&key, &Vec::from_iter(parts))
 }
 
 #[test]
@@ -46,6 +59,7 @@ fn several_udp_ports_of_a_new_service_imply_affinity() {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
 fn each_invalid_field_is_named() {
     for (field, spec) in [
         ("ports", json!({"ports": []})),
@@ -80,64 +94,238 @@ fn each_invalid_field_is_named() {
         ("allow", json!({"ports": [25]})),
         ("allow", json!({"ports": [2525], "endpoints": ["10.0.0.1:25"]})),
         ("allow", json!({"ports": [53], "protocol": "UDP"})),
-        ("reset", json!({"reset": ["ports"]})),
+        ("allow", json!({"allow": []})),
+        ("allow", json!({"allow": null})),
+        ("allow", json!({"ports": [25], "deny": ["10.0.0.0/8"]})),
+        ("hostnames", json!({"hostnames": []})),
+        ("hostnames", json!({"hostnames": ["a_b.example"]})),
+        ("deny", json!({"deny": ["any"]})),
+        ("deny", json!({"allow": ["10.0.0.0/8"], "deny": ["10.0.0.0/8"]})),
+        ("endpoints", json!({"endpoints": ["10.0.0.1", "10.0.0.1:5432"]})),
+        (
+            "weights",
+            json!({"endpoints": ["::1"], "weights": {"::1": 2, "[::1]": 3}}),
+        ),
+        ("affinityGroup", json!({"affinity": false, "affinityGroup": "a"})),
+        ("backend.singleWriter", json!({"backend": {"singleWriter": {}}})),
+        (
+            "backend.endpoints",
+            json!({"backend": {"endpoints": [{"ip": "10.0.0.2", "zone": "a"}]}}),
+        ),
+        (
+            "backend.endpoints",
+            json!({"backend": {"endpoints": [{"ip": "10.0.0.1", "weight": 2}]}}),
+        ),
+        (
+            "backendTLS.validation",
+            json!({"backendTLS": {"validation": {"hostname": "a.example"}}}),
+        ),
+        (
+            "backendPolicy.healthCheck.active.type",
+            json!({"check": "http:/up", "backendPolicy": {"healthCheck": {"active": {"type": "TCP"}}}}),
+        ),
+        (
+            "backendPolicy.healthCheck.active",
+            json!({"check": "none", "backendPolicy": {"healthCheck": {"active": {"type": "TCP"}}}}),
+        ),
+        (
+            "backendPolicy.timeout.tcp.retryTimeout",
+            json!({"backendPolicy": {"timeout": {"tcp": {"retryTimeout": "5h"}}}}),
+        ),
     ] {
-        match db(spec.clone()) {
-            Err(Error::Invalid { field: found, .. }) => assert_eq!(found, format!("spec.{field}"), "{spec}"),
-            other => panic!("{spec}: {other:?}"),
-        }
+        let causes = db(spec.clone()).expect_err(&spec.to_string()).into_causes();
+        let rest = causes[0].field.strip_prefix(&format!("spec.{field}"));
+        assert!(
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['[', '.'])),
+            "{spec}: {causes:?}"
+        );
     }
 }
 
 #[test]
-fn a_service_reads_back_as_it_was_requested() {
+fn a_policy_refines_the_check() {
+    for (refinement, pointer) in [
+        (json!({"slowStart": {"window": "30s"}}), "/slowStart/window"),
+        (json!({"panicThreshold": 50}), "/panicThreshold"),
+        (
+            json!({"active": {"unhealthyThreshold": 5}}),
+            "/active/unhealthyThreshold",
+        ),
+        (json!({"active": {"overrides": {"port": 81}}}), "/active/overrides/port"),
+    ] {
+        let spec = json!({"check": "http:/healthz", "checkInterval": "5s", "closeOnDown": true, "backendPolicy": {"healthCheck": refinement}});
+        let health = &spec_of(&db(spec).expect("valid"), Kind::BackendTrafficPolicy)["healthCheck"];
+        assert_eq!(health.pointer(pointer), refinement.pointer(pointer));
+        let active = &health["active"];
+        assert_eq!(
+            json!([
+                active["type"],
+                active["http"]["path"],
+                active["interval"],
+                health["sessionsOnDown"]
+            ]),
+            json!(["HTTP", "/healthz", "5s", "Close"])
+        );
+    }
+}
+
+#[test]
+fn the_parts_of_a_service_collapse_to_it() {
     let mut specs = vec![
         json!({"ports": [500, 4500], "protocol": "UDP", "endpoints": ["10.0.0.1", "fe::1"], "weights": {"fe::1": 3},
-               "standby": ["db.lan"], "check": "dns:example.com", "affinity": true, "affinityGroup": "vpn", "idleTimeout": "5m"}),
-        json!({"ports": [443], "protocol": "TLS", "endpoints": ["[::1]:8443"], "hostnames": ["a.example"], "acme": true,
+               "standby": ["db.lan"], "check": "dns:example.com", "affinityGroup": "vpn", "idleTimeout": "5m"}),
+        json!({"ports": [500, 4500], "protocol": "UDP", "endpoints": ["10.0.0.1"], "affinity": false}),
+        json!({"ports": [443], "endpoints": ["[::1]:8443"], "hostnames": ["a.example"], "acme": true,
                "issuer": "staging", "quic": true, "addresses": ["public"], "check": "https:/up", "closeOnDown": true,
                "forwarding": "NAT", "preserveClientAddress": true}),
+        json!({"ports": [443], "endpoints": ["web=a:1"], "hostnames": ["a.example", "*"], "certificate": "site",
+               "backendTLS": {"validation": {"hostname": "a.lan", "wellKnownCACertificates": "System"}}}),
+        json!({"ports": [80], "redirectToHTTPS": true, "deny": ["192.0.2.0/24"]}),
+        json!({"ports": [1], "endpoints": ["a:1"], "allow": ["any"], "deny": ["192.0.2.7"], "proxyProtocol": "V2",
+               "backendPolicy": {"proxyProtocol": {"checksum": true}}, "clientPolicy": {"connection": {"connectionLimit": {"value": 9}}}}),
+        json!({"ports": [1], "endpoints": ["a:1"], "check": "http:/up", "backendPolicy": {"healthCheck": {"slowStart": {"window": "30s"}}}}),
+        json!({"ports": [1], "endpoints": ["a:1"], "backendPolicy": {"healthCheck": {"active": {"type": "Redis"}}}}),
+        json!({"ports": [1, 2], "endpoints": ["a"], "standby": ["b"],
+               "backend": {"endpoints": [{"hostname": "a", "zone": "east"}], "standby": {"mode": "First"}}}),
+        json!({"ports": [1], "endpoints": ["a:1"], "backend": {"endpoints": [{"srv": {"name": "_a._tcp.lan"}}]}}),
     ];
     let checks = "tcp tls http grpc ntp postgresql mysql galera redis mqtt smtp quic passive none".split(' ');
-    specs.extend(checks.map(
-        |check| json!({"ports": [1], "protocol": "TCP", "endpoints": ["a:1"], "singleWriter": true, "check": check}),
-    ));
+    specs.extend(checks.map(|check| json!({"ports": [1], "endpoints": ["a:1"], "singleWriter": true, "check": check})));
     for spec in specs {
-        assert_eq!(json!(describe("db", &stored(spec.clone()))), spec);
+        let parts = db(spec.clone()).expect("valid");
+        assert_eq!(collapsed(&parts).map(|service| json!(service.spec)), Ok(spec));
     }
 }
 
 #[test]
-fn objects_of_other_owners_are_not_overwritten() {
-    let spec = json!({"ports": [80, 81], "endpoints": ["10.0.0.1"]});
-    let mut route = foreign(spec.clone());
-    route.retain(|object| object.meta().name == "db-81");
-    assert!(may_belong("db", "db-81") && !may_belong("db", "db-two"));
-    let object = "tcproute/db-81".to_owned();
+fn a_part_that_no_service_has_is_named() {
+    let mut parts = db(json!({})).expect("valid");
+    let Object::TcpRoute(route) = &mut parts[2] else {
+        panic!("{parts:?}");
+    };
+    "canary".clone_into(&mut std::sync::Arc::make_mut(route).spec.rules[0].backend_refs[0].name);
+    let mismatch = collapsed(&parts).expect_err("another Backend").to_string();
+    assert_eq!(mismatch, "no field of a service gives TCPRoute shop/db its spec.rules");
+}
+
+#[test]
+fn a_listener_keeps_its_name_and_so_does_its_route() {
+    let names = |before: Value, after: Value| {
+        let mut changed = service(after).expect("valid");
+        keep_listener_names(&mut changed, &service(before).expect("valid"));
+        let expansion = expand(&changed, Naming::Fields).expect("valid");
+        let parts = Vec::from_iter(expansion.parts.into_iter().map(|part| part.object));
+        let again = collapsed(&parts).expect("a service");
+        assert_eq!(again.metadata.annotations, changed.metadata.annotations);
+        let listeners = spec_of(&parts, Kind::Gateway)["listeners"].take();
+        let listeners = listeners.as_array().into_iter().flatten();
+        let routes = parts.iter().filter(|part| part.as_route().is_some());
+        let listeners = listeners.filter_map(|listener| listener["name"].as_str());
+        Vec::from_iter(listeners.chain(routes.map(|route| route.meta().name.as_str()))).join(" ")
+    };
+    let sites = |hostnames: &[&str]| json!({ "hostnames": hostnames });
+    let ports = |ports: &[u16]| json!({"ports": ports, "endpoints": ["10.0.0.1"]});
     assert_eq!(
-        plan("shop", "db", &spec, &route, Naming::Fields).expect_err("taken"),
-        Error::NameTaken { object }
+        names(sites(&["admin.test"]), sites(&["new.test", "admin.test"])),
+        "tls-2 tls-1 db"
     );
+    assert_eq!(names(sites(&["a.test", "b.test"]), sites(&["b.test"])), "tls-2 db");
+    assert_eq!(names(json!({}), sites(&["*"])), "tcp db");
+    assert_eq!(
+        names(ports(&[80, 81]), ports(&[79, 81, 80])),
+        "tcp-79 tcp-81 tcp db-79 db-81 db"
+    );
+    assert_eq!(names(ports(&[80]), ports(&[8080])), "tcp db");
 }
 
 #[test]
-fn an_update_of_objects_from_manifests_names_the_object() {
-    let stored = foreign(json!({}));
-    for spec in [
-        json!({"weights": {"10.0.0.1": 3}}),
-        json!({"addEndpoints": ["10.0.0.2:80"]}),
-        json!({"removeEndpoints": ["10.0.0.1"]}),
-        json!({"affinity": true}),
+#[expect(clippy::too_many_lines, reason = "a table of cases")]
+fn a_patch_removes_only_what_no_longer_applies() {
+    let two = json!(["a=10.0.0.1:1", "b=10.0.0.2:1"]);
+    for (stored, change, field, expected) in [
+        (
+            json!({"protocol": "TCP"}),
+            json!({"hostnames": ["*"]}),
+            "protocol",
+            json!(null),
+        ),
+        (
+            json!({"certificate": "a"}),
+            json!({"acme": true}),
+            "certificate",
+            json!(null),
+        ),
+        (
+            json!({"acme": true, "issuer": "a"}),
+            json!({"certificate": "a"}),
+            "issuer",
+            json!(null),
+        ),
+        (
+            json!({"allow": ["any"]}),
+            json!({"check": "redis"}),
+            "allow",
+            json!(["any"]),
+        ),
+        (
+            json!({"endpoints": ["10.0.0.1"]}),
+            json!({"addEndpoints": ["10.0.0.1:81"]}),
+            "endpoints",
+            json!(["10.0.0.1", "10.0.0.1:81"]),
+        ),
+        (
+            json!({"endpoints": two}),
+            json!({"standby": ["10.0.0.2"], "ports": [1]}),
+            "endpoints",
+            json!(["a=10.0.0.1:1"]),
+        ),
+        (
+            json!({"endpoints": two, "weights": {"a": 0}}),
+            json!({"removeEndpoints": ["10.0.0.1"]}),
+            "weights",
+            json!({}),
+        ),
+        (
+            json!({"endpoints": two, "weights": {"a": 0}}),
+            json!({"endpoints": ["10.0.0.1:1"]}),
+            "weights",
+            json!({"10.0.0.1:1": 0}),
+        ),
+        (
+            json!({"endpoints": two, "weights": {"10.0.0.1:1": 0}}),
+            json!({"weights": {"a": 2}}),
+            "weights",
+            json!({"a": 2}),
+        ),
+        (
+            json!({"protocol": "UDP", "ports": [1, 2]}),
+            json!({"reset": ["affinity"]}),
+            "affinity",
+            json!(false),
+        ),
+        (
+            json!({"check": "http:/", "backend": {"healthCheck": {"active": {"http": {"method": "HEAD"}, "healthyThreshold": 5}}}}),
+            json!({"check": null}),
+            "backend",
+            json!({"healthCheck": {"active": {"healthyThreshold": 5}}}),
+        ),
     ] {
-        let object = "backend/db".to_owned();
-        let error = plan("shop", "db", &spec, &stored, Naming::Fields).expect_err("taken");
-        assert_eq!(error, Error::NameTaken { object }, "{spec}");
+        let stored = service(stored).expect("valid").spec;
+        let patched = patch("db", &stored, &change, Naming::Fields).expect("valid");
+        assert_eq!(patched[field], expected, "{change}");
     }
+    let refused = patch(
+        "db",
+        &ExposedServiceSpec::default(),
+        &json!({"reset": ["ports"]}),
+        Naming::Fields,
+    );
+    assert_eq!(refused.expect_err("no default").into_causes()[0].field, "spec.reset");
 }
 
 #[test]
 fn a_well_known_port_gets_advice_until_it_is_followed() {
-    let advice = |spec| db(spec).expect("a plan").advice.join("\n");
+    let advice = |spec| advice(&service(spec).expect("valid"), None).join("\n");
     let two = ["10.0.0.1", "10.0.0.2"];
     for (spec, flag, field) in [
         (
@@ -165,7 +353,7 @@ fn a_well_known_port_gets_advice_until_it_is_followed() {
 fn a_rule_names_other_settings_in_the_terms_of_the_request() {
     let spec = json!({"ports": [443], "endpoints": ["10.0.0.1"], "acme": true});
     for (naming, rule) in [(Naming::Fields, "needs spec.hostnames"), (Naming::Flags, "needs --sni")] {
-        let error = plan("shop", "db", &spec, &[], naming).expect_err("no hostname");
+        let error = expand(&service(spec.clone()).expect("valid"), naming).expect_err("no hostname");
         assert_eq!(error, invalid("acme", rule));
     }
     assert_eq!(Naming::Flags.of("checkSecret"), "--check-secret");

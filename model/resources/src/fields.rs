@@ -169,6 +169,7 @@ fn groups(kind: Kind) -> &'static [Group] {
         ],
         Kind::AcmeIssuer => &[("spec", guideway::ACME_ISSUER)],
         Kind::AcmeCertificate => &[("spec", guideway::ACME_CERTIFICATE)],
+        Kind::ExposedService => &[("spec", guideway::EXPOSED_SERVICE)],
         Kind::Ban => &[("spec", guideway::BAN)],
         Kind::Drain => &[("spec", guideway::DRAIN)],
         Kind::Rebalance => &[("spec", guideway::REBALANCE)],

@@ -45,6 +45,7 @@ macro_rules! with_kinds {
             OidcProvider("OIDCProvider", "oidcproviders", "oidcprovider", [], GUIDEWAY, [], CLUSTER, NO_STATUS, SINGLE_SIGN_ON)
             AcmeIssuer("ACMEIssuer", "acmeissuers", "acmeissuer", [], GUIDEWAY, [], CLUSTER, NO_STATUS, ACME)
             AcmeCertificate("ACMECertificate", "acmecertificates", "acmecertificate", [], GUIDEWAY, [], NAMESPACED, NO_STATUS, ACME)
+            ExposedService("ExposedService", "exposedservices", "exposedservice", ["exposed"], GUIDEWAY, [], NAMESPACED, NO_STATUS, STORED_SERVICES)
         }
     };
 }

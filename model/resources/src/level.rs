@@ -137,3 +137,6 @@ pub const FIREWALL_BESIDE_ACL: u32 = 12;
 /// From this level on, votes say that a server is full, the SMTP and MQTT checks are probes of their own, and a Redis check fails if
 /// its user may not run `PING`.
 pub const FULL_SERVERS: u32 = 12;
+
+/// Introduced stored ExposedServices, which own their parts.
+pub const STORED_SERVICES: u32 = 12;

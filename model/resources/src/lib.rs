@@ -5,6 +5,7 @@
 
 pub mod certificate;
 mod decode;
+mod dialect;
 pub mod duration;
 pub mod fields;
 mod format;
@@ -17,6 +18,7 @@ pub mod mirror;
 pub mod name;
 pub mod network;
 pub mod object;
+pub mod parts;
 mod pem;
 pub mod probe;
 pub mod quantity;

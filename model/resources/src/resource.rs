@@ -20,6 +20,7 @@ mod data;
 mod drain;
 mod endpoint_slice;
 mod endpoints;
+mod exposed_service;
 mod exposure_policy;
 mod floating_address;
 mod gateway;
@@ -92,6 +93,7 @@ pub use self::endpoint_slice::{
     AddressType, EndpointConditions, EndpointHints, EndpointPort, EndpointSlice, ForNode, ForZone, SliceEndpoint,
 };
 pub use self::endpoints::{EndpointAddress, EndpointSubset, Endpoints};
+pub use self::exposed_service::{ExposedService, ExposedServiceSpec};
 pub use self::exposure_policy::{ExposurePolicy, ExposurePolicySpec, port_range};
 pub use self::floating_address::{
     AddressMove, AddressUser, AddressUserKind, FloatingAddress, FloatingAddressSpec, FloatingAddressStatus, HookState,

@@ -1,14 +1,12 @@
 //! Schemas of the kinds, derived from their types: published as OpenAPI v3 and for editors, and enforced when objects are
 //! read.
 
-mod dialect;
 mod editor;
 pub(crate) mod shape;
 
-use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
-use self::dialect::Dialect;
+use crate::dialect::settings;
 use crate::kind::{Kind, KindInfo};
 use crate::object::for_each_type;
 use crate::resource::{RouteSpec, TlsRouteSpec};
@@ -67,14 +65,6 @@ pub(crate) fn inlined(kind: Kind) -> Value {
     let mut generator = settings(true).into_generator();
     let schema = for_each_type!(kind, T => generator.root_schema_for::<T>());
     schema.into()
-}
-
-fn settings(inline: bool) -> SchemaSettings {
-    let mut settings = SchemaSettings::openapi3();
-    settings.meta_schema = None;
-    settings.inline_subschemas = inline;
-    settings.transforms = vec![Box::new(Dialect)];
-    settings
 }
 
 /// `io.k8s.api.core.v1.` and the like: the group's parts in reverse order, then the version.

@@ -157,10 +157,11 @@ fn server_drains(level: u32) -> Option<PolicyRule> {
 
 /// Whether the role `view` can read this kind as configuration. Events must not reveal anything about other kinds.
 pub fn is_viewed(kind: Kind) -> bool {
-    is_configuration(kind) && kind != Kind::Secret
+    (is_configuration(kind) && kind != Kind::Secret) || kind == Kind::ExposedService
 }
 
-/// Whether a kind configures traffic. The match is exhaustive, so that a new kind cannot be forgotten.
+/// Whether a kind configures traffic. The match is exhaustive, so that a new kind cannot be forgotten. An ExposedService has the
+/// permissions of its parts, so no role names it.
 fn is_configuration(kind: Kind) -> bool {
     match kind {
         Kind::Service
@@ -195,6 +196,7 @@ fn is_configuration(kind: Kind) -> bool {
         | Kind::ExposurePolicy
         | Kind::Ban
         | Kind::Rebalance
+        | Kind::ExposedService
         | Kind::FloatingAddress => false,
     }
 }

@@ -372,6 +372,26 @@ pub enum Command {
         /// The switchover as the leader saw it. After a later step, nothing changes.
         seen: SwitchoverStatus,
     },
+    /// Stores the services that an earlier level had only as their parts, or none if a part has changed since. Needs cluster level 12.
+    StoreServices(Vec<CollapsedService>),
+}
+
+/// A service of [`Command::StoreServices`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CollapsedService {
+    /// The ExposedService, with its UID, generation and time of creation.
+    pub service: Object,
+    /// The UID and the generation of each part that it was read from.
+    pub parts: Vec<(Uid, i64)>,
+}
+
+impl CollapsedService {
+    /// The value of `parts` for these objects.
+    pub fn versions(parts: &[&Object]) -> Vec<(Uid, i64)> {
+        let version = |part: &&Object| (part.meta().uid.clone(), part.meta().generation);
+        parts.iter().map(version).collect()
+    }
 }
 
 /// A step of [`Command::Switchover`].

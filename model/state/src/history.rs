@@ -14,6 +14,7 @@ use std::sync::Arc;
 use guideway_resources::generated::generator;
 use guideway_resources::kind::Kind;
 use guideway_resources::meta::UnixMillis;
+use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey, spec_equal};
 use guideway_resources::resource::{Blob, Secret};
 use imbl::Vector;
@@ -74,6 +75,9 @@ pub struct ObjectChange {
     /// The floating addresses of a Gateway that was deleted, or whose `spec.addresses` changed. The allocator prefers them when that is undone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<IpAddr>,
+    /// The name of the ExposedService whose change in the same revision stands for this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub part_of: Option<String>,
 }
 
 /// The type of a change to an object.
@@ -104,6 +108,16 @@ impl Revision {
     /// The index of an object in `changes`.
     pub fn position_of(&self, key: &ObjectKey) -> Option<usize> {
         self.changes.binary_search_by(|change| change.key.cmp(key)).ok()
+    }
+}
+
+impl ObjectChange {
+    /// The object that the user changed: this one, or its ExposedService.
+    pub fn subject(&self) -> ObjectKey {
+        match &self.part_of {
+            Some(service) => Name::new(&self.key.namespace, service).key(Kind::ExposedService),
+            None => self.key.clone(),
+        }
     }
 }
 
@@ -230,15 +244,16 @@ pub fn originals<'a>(changes: impl Iterator<Item = &'a ObjectChange>) -> BTreeMa
 }
 
 /// The order in which a rollback writes objects. Deletes come early, because they free ports, addresses and quota. Restrictions come
-/// late, because objects may predate them.
+/// late, because objects may predate them. A service precedes its parts, which take its UID.
 pub fn rollback_rank(kind: Kind, deletes: bool) -> u8 {
     match (kind, deletes) {
-        (Kind::Namespace, true) => 5,
+        (Kind::Namespace, true) => 6,
         (Kind::IpAddressPool, true) => 1,
         (_, true) => 0,
         (Kind::Namespace | Kind::IpAddressPool, false) => 2,
-        (Kind::ResourceQuota | Kind::ExposurePolicy | Kind::Drain, false) => 4,
-        (_, false) => 3,
+        (Kind::ExposedService, false) => 3,
+        (Kind::ResourceQuota | Kind::ExposurePolicy | Kind::Drain, false) => 5,
+        (_, false) => 4,
     }
 }
 

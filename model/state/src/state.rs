@@ -26,6 +26,7 @@ mod level;
 mod members;
 mod names;
 mod nonlocal;
+mod parts;
 mod policies;
 pub(crate) mod pools;
 pub(crate) mod port_ranges;

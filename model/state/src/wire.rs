@@ -76,7 +76,7 @@ pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal, WireError> {
 }
 
 /// The names of the commands, as the wire has them.
-const COMMANDS: [&str; 45] = [
+const COMMANDS: [&str; 46] = [
     "InitCluster",
     "Create",
     "Replace",
@@ -122,6 +122,7 @@ const COMMANDS: [&str; 45] = [
     "SetTimeBack",
     "ReleaseOrphanedLeases",
     "ExpireSwitchover",
+    "StoreServices",
 ];
 
 fn explain(json: &[u8], error: &serde_json::Error) -> WireError {
@@ -473,6 +474,7 @@ mod tests {
                     expires: UnixMillis(1_700_000_000_000).into(),
                 },
             },
+            Command::StoreServices(Vec::new()),
         ]
     }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use guideway_resources::meta::ObjectMeta;
+use guideway_resources::parts::NO_LOOPBACK;
 use guideway_resources::resource::BackendEndpoint;
 use guideway_resources::{Object, level};
 
@@ -13,10 +14,7 @@ use crate::backend_ref::Referent;
 use crate::exposure::EndpointFilter;
 use crate::view::StateView;
 
-/// The annotation of a Backend or Service whose value is those names, separated by commas.
-pub const NO_LOOPBACK: &str = "guideway.dev/no-loopback";
-
-/// The names in the annotation.
+/// The names in the annotation [`NO_LOOPBACK`].
 pub fn restricted_names(meta: &ObjectMeta) -> BTreeSet<&str> {
     let names = meta.annotations.get(NO_LOOPBACK).into_iter();
     names.flat_map(|names| names.split(',')).collect()

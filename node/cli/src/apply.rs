@@ -25,7 +25,7 @@ use super::{manifest, pool};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The field manager for server-side apply.
-pub(super) const MANAGER: &str = guideway_expose::APPLY_MANAGER;
+pub(super) const MANAGER: &str = "guideway";
 
 /// File extensions that are read from a directory.
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];

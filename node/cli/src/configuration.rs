@@ -2,10 +2,12 @@
 
 mod defaults;
 
+use std::collections::BTreeSet;
+
 use guideway_client::list::matching;
 use guideway_client::{Client, RequestError, discovery};
 use guideway_resources::object::FieldValidation;
-use guideway_resources::{Kind, Object};
+use guideway_resources::{Kind, Object, parts};
 use guideway_state::built_in_roles::{ADDED_ROLES, BUILT_IN_ROLES};
 use guideway_state::history::is_recorded;
 use guideway_wire::object_head::{HeadMetadata, ObjectHead};
@@ -44,6 +46,8 @@ pub(super) enum Class {
     Operation,
     /// Built in, generated or mirrored.
     Derived,
+    /// A part of a stored ExposedService.
+    Part,
     /// What a cluster's administrator has set up for the team whose namespace is the scope.
     Tenancy,
     /// Stands for the objects of a kind that the user may not list.
@@ -60,8 +64,8 @@ pub(super) struct Entry {
 }
 
 /// Every stored object of a scope, by kind, namespace and name. Fails if the user may list none of the kinds, or not the
-/// credentials that the scope includes.
-pub(super) async fn read(client: &Client, scope: Scope<'_>) -> Result<Vec<Entry>, RequestError> {
+/// credentials that the scope includes. The parts of stored services are left out unless they are asked for.
+pub(super) async fn read(client: &Client, scope: Scope<'_>, with_parts: bool) -> Result<Vec<Entry>, RequestError> {
     let (mut entries, mut refusal, mut may_list) = (Vec::new(), None, false);
     for resource in discovery::resources(client).await? {
         let Some(kind) = Kind::by_name(&resource.group, &resource.kind) else {
@@ -79,8 +83,15 @@ pub(super) async fn read(client: &Client, scope: Scope<'_>) -> Result<Vec<Entry>
             objects => objects?,
         };
         may_list = true;
-        entries.extend(objects.into_iter().map(|object| Entry::new(kind, object, scope)));
+        let is_wanted = |object: &Value| with_parts || !is_part(object);
+        entries.extend(
+            objects
+                .into_iter()
+                .filter(is_wanted)
+                .map(|object| Entry::new(kind, object, scope)),
+        );
     }
+    remove_unstored_services(&mut entries);
     if let Some(error) = refusal.filter(|_| !may_list) {
         return Err(error);
     }
@@ -94,12 +105,32 @@ pub(super) async fn read(client: &Client, scope: Scope<'_>) -> Result<Vec<Entry>
         (
             entry.kind == Kind::ResourceQuota,
             position.unwrap_or(FIRST.len()),
-            entry.kind,
+            // A service takes the place of its Gateway, whose position decides its address.
+            if entry.kind == Kind::ExposedService {
+                Kind::Gateway
+            } else {
+                entry.kind
+            },
             namespace,
             name,
         )
     });
     Ok(entries)
+}
+
+/// Whether a stored service owns an object.
+fn is_part(object: &Value) -> bool {
+    let mut owners = object["metadata"]["ownerReferences"].as_array().into_iter().flatten();
+    object["metadata"]["labels"].get(parts::LABEL).is_some() && owners.any(|owner| owner["kind"] == "ExposedService")
+}
+
+/// Before the cluster is finalized, the API lists a service beside its parts, and those are what is stored.
+fn remove_unstored_services(entries: &mut Vec<Entry>) {
+    let plain = entries
+        .iter()
+        .filter(|entry| entry.kind == Kind::Gateway && entry.class != Class::Part);
+    let unstored = BTreeSet::from_iter(plain.filter_map(Entry::service).map(|name| name.map(str::to_owned)));
+    entries.retain(|entry| entry.kind != Kind::ExposedService || !unstored.contains(&entry.name().map(str::to_owned)));
 }
 
 /// A team can write neither quotas nor ExposurePolicies, so that of `guideway tenant create` vouches for the role binding of its name.
@@ -139,13 +170,16 @@ fn is_credential(kind: Kind) -> bool {
 
 impl Entry {
     fn new(kind: Kind, object: Value, scope: Scope<'_>) -> Entry {
-        let decoded = decode(kind, &object);
+        // No service is generated or a credential, and there may be thousands.
+        let decoded = (kind != Kind::ExposedService).then(|| decode(kind, &object)).flatten();
+        let is_part = is_part(&object);
         let is_derived = is_built_in(kind, &object) || decoded.as_ref().is_some_and(|decoded| !is_recorded(decoded));
         let is_credential = is_credential(kind) || decoded.as_ref().is_some_and(tokens::binds_only_its_token);
         let metadata = ObjectHead::of(&object).metadata;
         let manifest = without_server_fields(object);
         let class = match kind {
             Kind::Drain | Kind::Ban | Kind::Rebalance => Class::Operation,
+            _ if is_part => Class::Part,
             _ if is_derived || is_initial(kind, &manifest) => Class::Derived,
             _ if is_credential && !scope.secrets => Class::Credential,
             _ => Class::Configuration,
@@ -174,9 +208,8 @@ impl Entry {
 
     /// The namespace and the name of the ExposedService that it belongs to.
     pub(super) fn service(&self) -> Option<[&str; 2]> {
-        let name = self.metadata.labels.get(guideway_expose::LABEL)?.as_str();
-        (guideway_expose::KINDS.contains(&self.kind) && guideway_expose::may_belong(name, self.name()[1]))
-            .then(|| [self.name()[0], name])
+        let name = self.metadata.labels.get(parts::LABEL)?.as_str();
+        parts::can_be_named(name, self.kind, self.name()[1]).then(|| [self.name()[0], name])
     }
 
     /// Whether every cluster has an object of this name.
@@ -188,7 +221,11 @@ impl Entry {
     }
 
     pub(super) fn without_defaults(&self) -> Value {
-        defaults::remove(self.kind, &self.manifest)
+        match self.kind {
+            // It is stored as it was written.
+            Kind::ExposedService => self.manifest.clone(),
+            _ => defaults::remove(self.kind, &self.manifest),
+        }
     }
 }
 

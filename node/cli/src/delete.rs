@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use guideway_client::change_set::delete_all;
 use guideway_client::discovery::{self, Resource};
 use guideway_client::list::DEFAULT_LIMIT;
@@ -35,9 +35,20 @@ pub(super) struct DeleteArgs {
     /// Succeed if an object does not exist
     #[arg(long)]
     ignore_not_found: bool,
+    /// With orphan, the parts of an ExposedService stay and keep serving, as plain objects
+    #[arg(long, value_name = "POLICY", value_enum, default_value_t = Cascade::Background)]
+    cascade: Cascade,
     /// Show what would be deleted and the effect on traffic, without deleting it
     #[arg(long)]
     dry_run: bool,
+}
+
+/// What becomes of the parts of a deleted service. The values are kubectl's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Cascade {
+    #[value(alias = "foreground")]
+    Background,
+    Orphan,
 }
 
 /// Why objects were not deleted.
@@ -73,14 +84,13 @@ pub(super) async fn execute(client: &Client, args: &DeleteArgs) -> Result<(), Fa
     if targets.is_empty() {
         report("No objects found.");
     }
-    let (query, suffix) = if args.dry_run {
-        ("?dryRun=All", " (server dry run)")
-    } else {
-        ("", "")
-    };
+    let suffix = if args.dry_run { " (server dry run)" } else { "" };
     let mut seen = BTreeSet::new();
     targets.retain(|target| seen.insert(target.resource.object(&target.namespace, &target.name)));
-    let mut stored: Vec<Target<'_>> = targets.extract_if(.., |target| target.is_stored()).collect();
+    let orphans = |target: &Target<'_>| args.cascade == Cascade::Orphan && target.resource.kind == "ExposedService";
+    let mut stored: Vec<Target<'_>> = targets
+        .extract_if(.., |target| target.is_stored() && !orphans(target))
+        .collect();
     let mut refusals = Vec::new();
     while !stored.is_empty() {
         let mut batch: Vec<Target<'_>> = stored.drain(..stored.len().min(MAX_TOGETHER)).collect();
@@ -94,7 +104,17 @@ pub(super) async fn execute(client: &Client, args: &DeleteArgs) -> Result<(), Fa
     }
     for target in targets {
         let path = target.resource.object(&target.namespace, &target.name);
-        match client.delete(&format!("{path}{query}")).await {
+        let parameters = [
+            (args.dry_run, "dryRun=All"),
+            (orphans(&target), "propagationPolicy=Orphan"),
+        ];
+        let query = Vec::from_iter(
+            parameters
+                .into_iter()
+                .filter(|(is_set, _)| *is_set)
+                .map(|(_, text)| text),
+        );
+        match client.delete(&format!("{path}?{}", query.join("&"))).await {
             Ok((_, warnings)) => {
                 client::warn(&warnings);
                 print(&format!(
@@ -216,7 +236,7 @@ fn of_files<'a>(args: &DeleteArgs, resources: &'a [Resource]) -> Result<Vec<Targ
 impl<'a> Target<'a> {
     /// Whether a ChangeSet can delete it, unlike a session.
     fn is_stored(&self) -> bool {
-        Kind::by_name(&self.resource.group, &self.resource.kind).is_some() || self.resource.kind == "ExposedService"
+        Kind::by_name(&self.resource.group, &self.resource.kind).is_some()
     }
 
     fn reference(&self) -> Value {

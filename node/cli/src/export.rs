@@ -7,8 +7,8 @@ use std::net::IpAddr;
 
 use clap::Args;
 use guideway_client::{self as client, Client, addresses};
+use guideway_resources::Kind;
 use guideway_resources::resource::{AddressUserKind, FloatingAddress};
-use guideway_resources::{Kind, Object};
 
 use super::configuration::{self, Class, Entry, Scope};
 use super::get::GetError;
@@ -22,7 +22,7 @@ pub(super) struct ExportArgs {
     /// Also print Secrets, unencrypted, and the hashes and role bindings of API tokens
     #[arg(long)]
     secrets: bool,
-    /// Print an ExposedService in place of the objects that it describes exactly
+    /// Accepted for scripts: services are always printed as ExposedServices
     #[arg(long)]
     services: bool,
 }
@@ -33,19 +33,16 @@ pub(super) async fn execute(client: &Client, args: &ExportArgs) -> Result<String
         secrets: args.secrets,
     };
     let (mut entries, others): (Vec<Entry>, Vec<Entry>) =
-        (configuration::read(client, scope).await?.into_iter()).partition(|entry| entry.class == Class::Configuration);
+        (configuration::read(client, scope, false).await?.into_iter())
+            .partition(|entry| entry.class == Class::Configuration);
     let mut warnings = omissions(&others);
-    if let Some(gateways) =
-        (entries.chunk_by_mut(|one, other| one.kind == other.kind)).find(|all| all[0].kind == Kind::Gateway)
-    {
+    let has_address = |entry: &Entry| matches!(entry.kind, Kind::Gateway | Kind::ExposedService);
+    let mut groups = entries.chunk_by_mut(|one, other| has_address(one) == has_address(other));
+    if let Some(gateways) = groups.find(|all| has_address(&all[0])) {
         warnings.extend(order_gateways(gateways, &addresses::visible(client).await?));
     }
     client::warn(&warnings);
-    let manifests = match args.services {
-        true => services::manifests(&entries),
-        false => entries.iter().map(Entry::without_defaults).collect(),
-    };
-    Ok(manifest::yaml(&manifests)?)
+    Ok(manifest::yaml(&services::manifests(&entries))?)
 }
 
 fn omissions(entries: &[Entry]) -> Vec<String> {
@@ -67,18 +64,15 @@ fn omissions(entries: &[Entry]) -> Vec<String> {
         .collect()
 }
 
-/// Addresses are assigned in the order of the manifests. So the Gateways that name their own come first, and those that share an
+/// Addresses are assigned in the order of the manifests. So the Gateways and services that name their own come first, and those that share an
 /// automatically assigned one last. Returns a warning about the latter addresses.
 fn order_gateways(gateways: &mut [Entry], addresses: &[FloatingAddress]) -> Option<String> {
     let named = |gateway: &Entry| -> Vec<IpAddr> {
-        let Some(Object::Gateway(gateway)) = configuration::decode(Kind::Gateway, &gateway.manifest) else {
-            return Vec::new();
-        };
-        let listed = gateway.spec.addresses.iter();
-        listed
-            .filter_map(|address| address.value.as_ref()?.parse().ok())
-            .collect()
+        let listed = gateway.manifest["spec"]["addresses"].as_array().into_iter().flatten();
+        let texts = listed.filter_map(|address| address.as_str().or(address["value"].as_str()));
+        texts.filter_map(|text| text.parse().ok()).collect()
     };
+    let by_name = BTreeMap::from_iter(gateways.iter().map(|gateway| (gateway.name(), gateway)));
     let mut automatic: BTreeMap<IpAddr, String> = BTreeMap::new();
     for (address, ip) in addresses
         .iter()
@@ -90,9 +84,7 @@ fn order_gateways(gateways: &mut [Entry], addresses: &[FloatingAddress]) -> Opti
             .iter()
             .filter(|user| user.kind == AddressUserKind::Gateway)
         {
-            let gateway = gateways
-                .iter()
-                .find(|gateway| gateway.name() == [&user.namespace, &user.name]);
+            let gateway = by_name.get(&[user.namespace.as_str(), user.name.as_str()]);
             if gateway.is_some_and(|gateway| !named(gateway).contains(&ip)) {
                 automatic.insert(ip, format!("{}/{} ({ip})", user.namespace, user.name));
             }
@@ -104,6 +96,6 @@ fn order_gateways(gateways: &mut [Entry], addresses: &[FloatingAddress]) -> Opti
     });
     let names = output::first_names(&Vec::from_iter(automatic.into_values()));
     (!names.is_empty()).then(|| {
-        format!("a rebuilt cluster may assign other addresses to the Gateways {names}; name them in spec.addresses to keep them")
+        format!("a rebuilt cluster may assign other addresses to {names}; name them in spec.addresses to keep them")
     })
 }

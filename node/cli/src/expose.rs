@@ -22,7 +22,7 @@ pub(super) const PREVIEW_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct ExposeArgs {
-    /// Name of the Gateway, the route and the Backend; use it again to update them
+    /// Name of the service; use it again to update the service
     #[arg(value_parser = dns_label)]
     name: String,
     /// Port to listen on, or several separated by commas; required for a new service
@@ -57,7 +57,7 @@ pub(super) struct ExposeArgs {
     #[arg(long, value_name = "HOSTNAME", conflicts_with = "udp", value_parser = NonEmptyStringValueParser::new())]
     sni: Vec<String>,
     /// Terminate TLS for the names of --sni with a certificate that is ordered by ACME and renews itself; the endpoints get plaintext
-    #[arg(long, requires = "sni")]
+    #[arg(long)]
     acme: bool,
     /// Terminate TLS for the names of --sni with the certificate in this Secret; the endpoints get plaintext
     #[arg(long, value_name = "SECRET", conflicts_with = "acme", value_parser = NonEmptyStringValueParser::new())]
@@ -66,10 +66,10 @@ pub(super) struct ExposeArgs {
     #[arg(long, conflicts_with_all = ["endpoints", "added", "standbys", "udp", "sni"])]
     redirect_to_https: bool,
     /// The ACMEIssuer for --acme. Default: the one named default
-    #[arg(long, value_name = "NAME", requires = "acme", value_parser = dns_label)]
+    #[arg(long, value_name = "NAME", value_parser = dns_label)]
     issuer: Option<String>,
     /// Also route QUIC (HTTP/3) with the names of --sni, from the same UDP port to the same endpoints
-    #[arg(long, requires = "sni")]
+    #[arg(long)]
     quic: bool,
     /// IP address to listen on, or the name of an IPAddressPool; repeatable. Default: one from an address pool with
     /// autoAssign, which is shared with other services if none is free; or else the nodes' own
@@ -124,10 +124,10 @@ pub(super) struct ExposeArgs {
     /// Namespace of the objects
     #[arg(short, long, default_value = "default", value_parser = dns_label)]
     namespace: String,
-    /// Print the manifests as YAML, and change nothing. For an existing service they include its stored settings; a new one needs no cluster
+    /// Print the manifests of its parts as YAML, and change nothing. For an existing service they include its stored settings; a new one needs no cluster
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// Overwrite fields that were changed by other means since the last `expose`
+    /// Only for nodes of Guideway 0.6: overwrite fields that were changed by other means since the last `expose`
     #[arg(long)]
     force_conflicts: bool,
     /// Return once the objects are written, and print no address
@@ -209,9 +209,9 @@ pub(super) enum ExposeError {
     Conflict { message: String },
     #[error("{problem}\nNothing was changed.")]
     Rejected { problem: String },
-    #[error("{cause}\nThe objects stay, and serve once this is resolved. To remove them, run `{delete}`.")]
+    #[error("{cause}\nThe service stays, and serves once this is resolved. To remove it, run `{delete}`.")]
     NotServing { cause: WaitError, delete: String },
-    #[error("{problem}\nThe objects stay, and the cluster keeps trying. To remove them, run `{delete}`.")]
+    #[error("{problem}\nThe service stays, and the cluster keeps trying. To remove it, run `{delete}`.")]
     NoCertificate { problem: String, delete: String },
 }
 
@@ -241,7 +241,7 @@ impl ExposeArgs {
 
 /// The manifests as YAML: those of an update if the cluster has the service, and otherwise those of the flags alone.
 pub(super) async fn dry_run(client: Option<&Client>, args: &ExposeArgs) -> Result<String, ExposeError> {
-    let alone = request::plan(args).map(|plan| plan.objects);
+    let alone = request::manifests(args);
     let preview = match client {
         Some(client) if request::exists(client, args).await => Some(request::send(client, args, true).await),
         _ => None,
@@ -266,9 +266,7 @@ pub(super) async fn dry_run(client: Option<&Client>, args: &ExposeArgs) -> Resul
 
 fn report(args: &ExposeArgs, written: &Written, suffix: &str) {
     client::warn(&written.applied.warnings);
-    for (result, object) in written.applied.objects() {
-        wait::report(&format!("{} {result}{suffix}", readiness::reference(object)));
-    }
+    wait::report(&format!("exposedservice/{} {}{suffix}", args.name, written.result()));
     if !written.removed_endpoints.is_empty() {
         let hint = match args.removed.is_empty() {
             true => "; --to replaces the list, and --add extends it",

@@ -23,6 +23,7 @@ impl From<&ProblemBody> for Line {
     fn from(problem: &ProblemBody) -> Line {
         let ProblemObject { kind, namespace, name } = &problem.object;
         let object = match (&**kind, namespace.as_str()) {
+            _ if let Some(service) = &problem.service => format!("ExposedService {namespace}/{service}"),
             ("Node" | "Cluster" | "Namespace", _) => format!("{} {name}", kind.to_lowercase()),
             (_, "") => format!("{kind} {name}"),
             _ => format!("{kind} {namespace}/{name}"),

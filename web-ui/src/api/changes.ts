@@ -55,7 +55,7 @@ export async function submitService(namespace: string, name: string, spec: objec
     ...options,
     ...request,
   });
-  return { ...body.status?.change, warnings: [...warnings, ...(body.status?.advice ?? [])], spec: body.spec };
+  return { ...body.status?.change, warnings: [...warnings, ...(body.status?.advice ?? [])], service: body };
 }
 
 export const reviewRollout = (rollout: object) => create<RolloutReview>(resources.rolloutReview, rollout);

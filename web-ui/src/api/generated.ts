@@ -4285,6 +4285,1554 @@ export interface components {
              */
             keyAuthorization: string;
         };
+        /**
+         * @description guideway.dev/v1alpha1 ExposedService: a service as one object. Its Gateway, routes, Backend and policies are derived from it, and a
+         *     request needs the permissions for those.
+         */
+        "dev.guideway.v1alpha1.ExposedService": {
+            /** @description Group and version of the object's schema. */
+            apiVersion?: string;
+            /** @description Kind of the object. */
+            kind?: string;
+            /**
+             * @description Standard object metadata.
+             * @default {}
+             */
+            metadata: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
+            /** @description Desired state. */
+            spec?: components["schemas"]["dev.guideway.v1alpha1.ExposedServiceSpec"];
+            /** @description The state of a service. */
+            status?: {
+                /**
+                 * @description Whether it serves; absent after a dry run or a delete.
+                 * @enum {string}
+                 */
+                phase?: "Pending" | "Serving" | "Degraded" | "Down";
+                /** @description Its problems, or the step that it waits for. */
+                messages?: string[];
+                /** @description Where clients connect, as ADDRESS:PORT. */
+                addresses?: string[];
+                /** @description Its servers, by name. */
+                servers?: {
+                    /** @description Its name, or else its host name or IP address. */
+                    name?: string;
+                    /** @description Its addresses and ports. */
+                    endpoints?: string[];
+                    /**
+                     * @description Whether it passes the service's health check.
+                     * @enum {string}
+                     */
+                    health?: "Up" | "Degraded" | "Down";
+                    /** @description Whether a Drain keeps new sessions from it. */
+                    drained?: boolean;
+                    /**
+                     * Format: int64
+                     * @description Its open sessions of this service, where the service has its own.
+                     */
+                    sessions?: number;
+                }[];
+                /**
+                 * Format: int64
+                 * @description Open sessions. Only a GET of one service has them, and only if every node answers.
+                 */
+                sessions?: number;
+                /** @description Whether new connections survive the loss of their node; absent while that is not known. */
+                survivesNodeLoss?: boolean;
+                /** @description Why they do not, or why that is not known. */
+                survivalReason?: string;
+                /** @description The result of a write for each part, as a ChangeSet has it. */
+                change?: {
+                    /** @description One result per manifest, in the same order, then one per deletion. The deletion of an object that is created anew precedes it. */
+                    objects?: {
+                        /**
+                         * @description Whether the object was created, updated, deleted or left unchanged.
+                         * @enum {string}
+                         */
+                        result?: "Created" | "Configured" | "Unchanged" | "Deleted";
+                        /** @description The object after the whole change set was applied; only the type and name of a deleted one. */
+                        object?: Record<string, never>;
+                    }[];
+                    /** @description The routes and addresses that the change stops. */
+                    losses?: string[];
+                    /**
+                     * Format: int64
+                     * @description Number of the new revision; absent for a dry run, or if the configuration is unchanged.
+                     */
+                    revision?: number;
+                    /**
+                     * Format: date-time
+                     * @description When the cluster rolls the change back, unless it is confirmed.
+                     */
+                    confirmBy?: string;
+                    /** @description The spec of a RolloutReview that verifies the change; absent for a dry run. */
+                    rollout?: {
+                        /**
+                         * Format: int64
+                         * @description Raft log index of the change.
+                         */
+                        index?: number;
+                        /** @description The written objects and the affected routes, at most 15000. */
+                        objects?: {
+                            /** @description Kind of the object. */
+                            kind?: string;
+                            /** @description Namespace of the object. */
+                            namespace?: string;
+                            /** @description Name of the object. */
+                            name?: string;
+                            /** @description Whether one of its endpoints must pass a probe. */
+                            probe?: boolean;
+                            /** @description Reasons of the problems that it had before the change; they do not fail the rollout. */
+                            knownProblems?: string[];
+                        }[];
+                        /** @description Check only the configuration and the listeners, without probing endpoints or observing traffic. */
+                        skipTraffic?: boolean;
+                    };
+                };
+                /** @description The endpoints that a write removed. */
+                removedEndpoints?: string[];
+                /** @description Steps to take on the servers of a new service. */
+                advice?: string[];
+                /** @description The manifests of the parts, after a dry run. */
+                manifests?: Record<string, never>[];
+            };
+        };
+        /** @description `spec` of an ExposedService. It is stored as it was written, without defaults. */
+        "dev.guideway.v1alpha1.ExposedServiceSpec": {
+            /** @description Ports to listen on, at most 16; required. */
+            ports?: number[];
+            /** @description TCP, UDP or TLS. Default: TCP, or TLS with `hostnames`. */
+            protocol?: string;
+            /** @description The servers as `HOST:PORT`, or as `HOST` for the ports of the service. `NAME=` before one names its server. */
+            endpoints?: string[];
+            /** @description Relative shares by endpoint or server. Default: 1. */
+            weights?: {
+                [key: string]: number;
+            };
+            /** @description Endpoints that take traffic only while no other answers. */
+            standby?: string[];
+            /** @description Sends all connections to one healthy endpoint, and never to two at once. */
+            singleWriter?: boolean;
+            /**
+             * @description The server names of a TLS service, which lets services share a port. `*` takes the names that no other service has, and the
+             *     clients without one.
+             */
+            hostnames?: string[];
+            /** @description Terminates TLS with a certificate that is ordered by ACME. */
+            acme?: boolean;
+            /** @description The ACMEIssuer. Default: the one named default. */
+            issuer?: string;
+            /** @description Also routes QUIC with these server names, from the same UDP port. */
+            quic?: boolean;
+            /** @description IP addresses to listen on, or names of IPAddressPools. Default: an address of a pool with autoAssign, or else the nodes' own. */
+            addresses?: string[];
+            /** @description The addresses and CIDRs of the clients to admit, or `any`. It must not be empty. Default: those that the nodes' firewalls admit. */
+            allow?: string[];
+            /** @description The addresses and CIDRs of the clients to refuse. If `allow` has a client too, the longer prefix decides. */
+            deny?: string[];
+            /** @description The health check, as `guideway expose --check` takes it, such as `postgresql` or `http:/healthz`. Default: tcp, or passive for UDP. */
+            check?: string;
+            /** @description The time between probes. Default: 2s, or 500ms for the check tcp. */
+            checkInterval?: string;
+            /** @description The Secret that the check postgresql, mysql, galera or redis logs in with. */
+            checkSecret?: string;
+            /** @description Closes the TCP connections of an endpoint when it fails its health check. */
+            closeOnDown?: boolean;
+            /** @description The forwarding mode. Default: that of the IPAddressPool, or else Proxy. */
+            forwarding?: components["schemas"]["dev.guideway.v1alpha1.ForwardingMode"];
+            /** @description Lets the endpoints see the clients' addresses. */
+            preserveClientAddress?: boolean;
+            /** @description Keeps each client address on one server, across all ports. Default: true for UDP with several ports. */
+            affinity?: boolean;
+            /** @description Like `affinity`, and across every service of the namespace that names this group. */
+            affinityGroup?: string;
+            /** @description Closes sessions that have had no data for this long. Default: 1h, or 60s for UDP. */
+            idleTimeout?: string;
+            /** @description Sends each server the client's address in a PROXY protocol header: V1 or V2. */
+            proxyProtocol?: string;
+            /** @description Terminates TLS with the certificate in this Secret. */
+            certificate?: string;
+            /** @description Answers each HTTP request with 308 and the same host, path and query over HTTPS. Such a service has no endpoints. */
+            redirectToHTTPS?: boolean;
+            /** @description Any other setting of a ClientTrafficPolicy. */
+            clientPolicy?: {
+                /** @description Whether less specific policies supply the settings that this one lacks. Default true. */
+                inherit?: boolean;
+                /** @description Timeouts toward clients. */
+                timeout?: {
+                    /** @description TCP and TLS sessions. */
+                    tcp?: {
+                        /** @description Closes a session that has had no data in either direction for this long. Default 1h. */
+                        idleTimeout?: string;
+                        /** @description How long sent bytes may stay unacknowledged (`TCP_USER_TIMEOUT`, RFC 5482). Default: the kernel's. */
+                        userTimeout?: string;
+                    };
+                    /** @description Listeners of protocol TLS. */
+                    tls?: {
+                        /** @description Timeout for the complete ClientHello, and in Terminate mode for the whole handshake. Default 15s. */
+                        handshakeTimeout?: string;
+                    };
+                };
+                /** @description Source address ACL; absent allows every client. */
+                authorization?: {
+                    /**
+                     * @description Action for an address that matches no rule.
+                     * @enum {string}
+                     */
+                    defaultAction?: "Allow" | "Deny";
+                    /** @description Rules by client CIDR. The longest matching prefix wins; at most 100 000 CIDRs in all rules together. */
+                    rules?: {
+                        /** @description Descriptive name of the rule. */
+                        name?: string;
+                        /**
+                         * @description Whether matching clients are allowed or denied.
+                         * @enum {string}
+                         */
+                        action?: "Allow" | "Deny";
+                        /** @description The clients that the rule matches. */
+                        principal?: {
+                            /** @description Client CIDRs or single addresses. IPv4-mapped IPv6 addresses count as IPv4. */
+                            clientCIDRs?: string[];
+                        };
+                    }[];
+                };
+                /** @description The address prefixes that identify one client for the limits. */
+                client?: {
+                    /**
+                     * Format: int32
+                     * @description Prefix length that identifies an IPv4 client.
+                     */
+                    ipv4PrefixLength?: number;
+                    /**
+                     * Format: int32
+                     * @description Prefix length that identifies an IPv6 client. The default, 64, is the usual allocation of one household or host.
+                     */
+                    ipv6PrefixLength?: number;
+                };
+                /**
+                 * @description How a client is refused.
+                 * @enum {string}
+                 */
+                refusalAction?: "Reset" | "Drop";
+                /** @description Makes a TCP listener without a route answer each HTTP request with 308 and the same host, path and query over HTTPS. */
+                redirectToHTTPS?: boolean;
+                /** @description Connection and rate limits. */
+                connection?: {
+                    /** @description Limits on concurrent connections. */
+                    connectionLimit?: {
+                        /**
+                         * Format: int32
+                         * @description Maximum connections per listener. Default: unlimited.
+                         */
+                        value?: number;
+                        /**
+                         * Format: int32
+                         * @description Maximum connections per client and listener. Default: unlimited.
+                         */
+                        perClient?: number;
+                        /**
+                         * Format: int32
+                         * @description Maximum connections per route, across all listeners. Default: unlimited.
+                         */
+                        perRoute?: number;
+                        /**
+                         * @description Whether `value`, `perClient` and `perRoute` apply to each node or to the whole cluster. Default: Node.
+                         * @enum {string}
+                         */
+                        scope?: "Node" | "Cluster";
+                        /** @description Closes a session this long after it was accepted, even if it is active. Default: never. */
+                        maxConnectionDuration?: string;
+                    };
+                    /** @description Rate limits on new connections and new UDP flows. */
+                    rateLimit?: {
+                        /** @description Rate limit per listener. Default: unlimited. */
+                        listener?: {
+                            /**
+                             * Format: int32
+                             * @description New connections allowed per `unit`.
+                             */
+                            connections?: number;
+                            /**
+                             * @description Time unit of the rate.
+                             * @enum {string}
+                             */
+                            unit?: "Second" | "Minute" | "Hour";
+                            /**
+                             * Format: int32
+                             * @description Size of the token bucket. Default: `connections`.
+                             */
+                            burst?: number;
+                        };
+                        /** @description Rate limit per client and listener. Default: unlimited. */
+                        client?: {
+                            /**
+                             * Format: int32
+                             * @description New connections allowed per `unit`.
+                             */
+                            connections?: number;
+                            /**
+                             * @description Time unit of the rate.
+                             * @enum {string}
+                             */
+                            unit?: "Second" | "Minute" | "Hour";
+                            /**
+                             * Format: int32
+                             * @description Size of the token bucket. Default: `connections`.
+                             */
+                            burst?: number;
+                        };
+                        /**
+                         * @description Whether `listener` and `client` apply to each node or to the whole cluster. Default: Node.
+                         * @enum {string}
+                         */
+                        scope?: "Node" | "Cluster";
+                    };
+                    /** @description Limits on TCP and TLS connections at which further clients wait, instead of being refused. */
+                    acceptLimits?: {
+                        /** @description The listeners of a namespace that use the same name count their connections together. */
+                        name?: string;
+                        /**
+                         * Format: int32
+                         * @description Maximum open connections. Default: unlimited.
+                         */
+                        connections?: number;
+                        /**
+                         * Format: int32
+                         * @description Maximum new connections per second. Default: unlimited.
+                         */
+                        connectionsPerSecond?: number;
+                    }[];
+                };
+                /** @description TCP keepalive toward clients; absent means off. */
+                tcpKeepalive?: {
+                    /**
+                     * Format: int32
+                     * @description Unanswered probes after which the connection is dropped. Default: the kernel's, 9.
+                     */
+                    probes?: number;
+                    /** @description Idle time before the first probe, in whole seconds. Default: the kernel's, 2h. */
+                    idleTime?: string;
+                    /** @description Time between probes, in whole seconds. Default: the kernel's, 75s. */
+                    interval?: string;
+                };
+                /** @description UDP flow and rate limits. */
+                udp?: {
+                    /**
+                     * Format: int32
+                     * @description Maximum flows per listener, on each node.
+                     */
+                    maxFlows?: number;
+                    /**
+                     * Format: int32
+                     * @description Maximum flows per client (see `client`) and listener, on each node.
+                     */
+                    maxFlowsPerClient?: number;
+                    /** @description Datagram rate limit per client. */
+                    rateLimit?: {
+                        /**
+                         * Format: int64
+                         * @description Datagrams per second. Default: unlimited.
+                         */
+                        packetsPerSecond?: number;
+                        /**
+                         * Format: int64
+                         * @description Payload bytes per second; at least one datagram of the maximum size. Default: unlimited.
+                         */
+                        bytesPerSecond?: number;
+                    };
+                    /** @description Protection against reflection and amplification attacks. Default: off. */
+                    amplification?: {
+                        /**
+                         * Format: int32
+                         * @description Maximum reply bytes for each byte received.
+                         */
+                        ratio?: number;
+                        /**
+                         * Format: int32
+                         * @description Number of exchanges after which the limit is lifted from a flow. An exchange is a client datagram that follows a reply. An
+                         *     attacker who spoofs an address can keep sending without seeing replies, so use this only with endpoints that validate the
+                         *     client's address before they send large replies, as QUIC does. Default 0: never.
+                         */
+                        provedAfterExchanges?: number;
+                    };
+                };
+                /** @description PROXY protocol from load balancers in front of the listener; absent means off. */
+                proxyProtocol?: {
+                    /**
+                     * @description Whether connections without a header are also accepted. Connections from untrusted sources are then accepted too, and any
+                     *     header that they send is forwarded as ordinary data. Default false: they are closed.
+                     */
+                    optional?: boolean;
+                    /** @description Sources that may send a PROXY header: addresses such as 10.0.0.7 and CIDRs such as 10.0.0.0/8. */
+                    trustedCIDRs?: string[];
+                    /**
+                     * @description Whether other sources are served too. Their header is read and discarded, so they keep their own address, as with nginx's
+                     *     `set_real_ip_from`. Default false.
+                     */
+                    ignoreUntrusted?: boolean;
+                    /** @description Timeout for the complete header, counted from accept. Default 5s. */
+                    timeout?: string;
+                    /**
+                     * Format: int32
+                     * @description Maximum header size in bytes. Default 1024.
+                     */
+                    maxHeaderBytes?: number;
+                };
+                /** @description Client certificate authentication (mTLS) where TLS is terminated; absent means that no certificate is requested. */
+                clientCertificate?: {
+                    /** @description Whether clients without a certificate are also served; an invalid certificate is always refused. Default false. */
+                    optional?: boolean;
+                    /** @description Trusted CAs: ConfigMaps or Secrets with the key `ca.crt`; one in another namespace needs a ReferenceGrant. */
+                    caCertificateRefs?: {
+                        /** @description Group of the referent; empty for the core group. */
+                        group?: string;
+                        /** @description Kind of the referent. */
+                        kind?: string;
+                        /** @description Name of the referent. */
+                        name?: string;
+                        /** @description Namespace of the referent; absent means that of the referring object. */
+                        namespace?: string;
+                    }[];
+                    /**
+                     * @description Certificate revocation lists: ConfigMaps with the key `ca.crl`, holding PEM CRLs signed by these CAs. A CA without a CRL
+                     *     has revoked nothing.
+                     */
+                    crlRefs?: {
+                        /** @description Group of the referent; empty for the core group. */
+                        group?: string;
+                        /** @description Kind of the referent. */
+                        kind?: string;
+                        /** @description Name of the referent. */
+                        name?: string;
+                        /** @description Namespace of the referent; absent means that of the referring object. */
+                        namespace?: string;
+                    }[];
+                };
+                /** @description The TLS handshake of listeners of protocol TLS. */
+                tls?: {
+                    /**
+                     * @description Application protocols (ALPN) in mode Terminate, the preferred one first, such as `h2` or `postgresql`. A client that offers
+                     *     none of them is served without ALPN. Default: none.
+                     */
+                    alpnProtocols?: string[];
+                    /**
+                     * @description The protocol whose clients may ask for TLS in plaintext before their ClientHello. Default: none.
+                     * @enum {string}
+                     */
+                    startTLS?: "PostgreSQL";
+                    /**
+                     * @description In mode Passthrough, clients that send something other than a ClientHello, or no whole one within the handshake timeout,
+                     *     take the route of this server name. Default: they are refused.
+                     */
+                    plaintextHostname?: string;
+                    /**
+                     * @description The lowest version in mode Terminate. Default: TLSv1.2.
+                     * @enum {string}
+                     */
+                    minVersion?: "TLSv1.2" | "TLSv1.3";
+                    /**
+                     * @description The highest version in mode Terminate. Default: TLSv1.3.
+                     * @enum {string}
+                     */
+                    maxVersion?: "TLSv1.2" | "TLSv1.3";
+                    /**
+                     * @description The allowed cipher suites in mode Terminate, by OpenSSL's names, such as `ECDHE-RSA-AES256-GCM-SHA384` or
+                     *     `TLS_AES_256_GCM_SHA384`. A version of which none is listed keeps all of its own: AES-GCM and ChaCha20-Poly1305, with ECDHE.
+                     */
+                    ciphers?: string[];
+                    /** @description The allowed key exchange groups in mode Terminate. Default: `P-256`, `P-384`, `X25519` and `X25519MLKEM768`. */
+                    ecdhCurves?: string[];
+                };
+                /** @description Extends each targeted TCP or UDP listener to a range of ports; every target needs a `sectionName`. */
+                portRange?: {
+                    /**
+                     * Format: int32
+                     * @description The first port, which must be the listener's `port`.
+                     */
+                    start?: number;
+                    /**
+                     * Format: int32
+                     * @description The last port. A range has at most 1000 ports, or 32768 if its route is forwarded in the kernel.
+                     */
+                    end?: number;
+                };
+            };
+            /** @description Any other setting of a BackendTrafficPolicy. Its `healthCheck` refines `check`, field by field. */
+            backendPolicy?: {
+                /** @description Whether less specific policies supply the settings that this one lacks. Default true. */
+                inherit?: boolean;
+                /** @description Timeouts toward endpoints. */
+                timeout?: {
+                    /** @description TCP and TLS sessions. */
+                    tcp?: {
+                        /** @description Timeout for connecting to one endpoint, including the TLS handshake with a BackendTLSPolicy. */
+                        connectTimeout?: string;
+                        /** @description For how long a connection that the last endpoint refuses is tried again, about once a second. From 1s to 1m. Default: not at all. */
+                        retryTimeout?: string;
+                        /** @description Timeout for the endpoint's first byte, counted from the first byte sent to it. Default: none. */
+                        firstByteTimeout?: string;
+                        /** @description Closes a session that has had no data in either direction for this long. Default: the listener's. */
+                        idleTimeout?: string;
+                        /** @description Closes a session whose queued data for one side has made no progress for this long. Default: off. */
+                        writeStallTimeout?: string;
+                        /**
+                         * @description Once the endpoint has sent its FIN, closes the session after this long without data from the client; `0s` closes it at once.
+                         *     Default: `idleTimeout`.
+                         */
+                        clientFinTimeout?: string;
+                        /**
+                         * @description Once the client has sent its FIN, closes the session after this long without data from the endpoint; `0s` closes it at once.
+                         *     Default: `idleTimeout`.
+                         */
+                        endpointFinTimeout?: string;
+                        /** @description How long sent bytes may stay unacknowledged (`TCP_USER_TIMEOUT`, RFC 5482). Default: the kernel's. */
+                        userTimeout?: string;
+                    };
+                };
+                /** @description TCP keepalive toward endpoints; absent means off. */
+                tcpKeepalive?: {
+                    /**
+                     * Format: int32
+                     * @description Unanswered probes after which the connection is dropped. Default: the kernel's, 9.
+                     */
+                    probes?: number;
+                    /** @description Idle time before the first probe, in whole seconds. Default: the kernel's, 2h. */
+                    idleTime?: string;
+                    /** @description Time between probes, in whole seconds. Default: the kernel's, 75s. */
+                    interval?: string;
+                };
+                /** @description Lifetime of UDP flows. */
+                udp?: {
+                    /** @description Closes a flow that has had no datagram in either direction for this long. Default 60s. */
+                    idleTimeout?: string;
+                    /**
+                     * @description Whether replies are expected.
+                     * @enum {string}
+                     */
+                    mode?: "TwoWay" | "OneWay";
+                    /**
+                     * Format: int32
+                     * @description The flow ends after this many replies (DNS: 1). Default: not limited.
+                     */
+                    expectedReplies?: number;
+                    /**
+                     * @description Whether an endpoint is selected for each flow or for each datagram.
+                     * @enum {string}
+                     */
+                    balancing?: "PerFlow" | "PerDatagram";
+                };
+                /** @description The load-balancing algorithm. Default: Maglev. */
+                loadBalancer?: {
+                    /**
+                     * @description The algorithm; all of them are weighted.
+                     * @enum {string}
+                     */
+                    type?: "Maglev" | "LeastConnections" | "RoundRobin";
+                    /**
+                     * @description Whether LeastConnections counts the sessions of the accepting node or of the whole cluster. Default: Node.
+                     * @enum {string}
+                     */
+                    scope?: "Node" | "Cluster";
+                };
+                /** @description Session affinity. */
+                affinity?: {
+                    /**
+                     * @description The affinity key.
+                     * @enum {string}
+                     */
+                    type?: "FiveTuple" | "ClientIP" | "QUIC";
+                    /** @description Prefix lengths and timeout of client-IP affinity; only with type ClientIP. */
+                    clientIP?: {
+                        /**
+                         * Format: int32
+                         * @description Prefix length that identifies an IPv4 client. With 0, all IPv4 clients stay on one endpoint.
+                         */
+                        ipv4PrefixLength?: number;
+                        /**
+                         * Format: int32
+                         * @description Prefix length that identifies an IPv6 client. The default, 64, is the usual allocation of one household or host.
+                         */
+                        ipv6PrefixLength?: number;
+                        /** @description How long a client keeps its endpoint after its last session has ended. Default 3h. */
+                        timeout?: string;
+                        /**
+                         * @description Name of an affinity group. Routes whose policies in this namespace name the same group keep a client on one server (IP
+                         *     address) across their ports and protocols. Default: each listener port and protocol has its own affinity.
+                         */
+                        group?: string;
+                    };
+                    /**
+                     * @description Which affinity entries are replicated to all nodes; Always only with type ClientIP.
+                     * @enum {string}
+                     */
+                    replication?: "OnChange" | "Always";
+                    /** @description The format of the endpoints' connection IDs; only with type QUIC. */
+                    quic?: {
+                        /**
+                         * Format: int32
+                         * @description Bytes of the unencrypted QUIC-LB server ID that follows the first byte of each connection ID. With it, connections
+                         *     survive deliberate migration. Default: connection IDs are opaque.
+                         */
+                        serverIDLength?: number;
+                    };
+                };
+                /** @description Health checks of the endpoints; if absent, those of the Backend apply. */
+                healthCheck?: {
+                    /** @description Active health checks: every node probes every endpoint. Absent means off. */
+                    active?: {
+                        /**
+                         * @description Type of the probe.
+                         * @enum {string}
+                         */
+                        type?: "TCP" | "HTTP" | "UDP" | "DNS" | "PostgreSQL" | "Redis" | "MQTT" | "SMTP" | "TLS" | "MySQL" | "GRPC" | "QUIC" | "Galera" | "NTP";
+                        /** @description Interval between probes while the endpoint's state is stable. Default 2s, or 500ms for a TCP probe that only connects. */
+                        interval?: string;
+                        /** @description Interval between probes while the endpoint's state is unknown or changing. Default: a fifth of the interval. */
+                        retryInterval?: string;
+                        /** @description Interval between probes while the endpoint is down. Default: the interval. */
+                        unhealthyInterval?: string;
+                        /**
+                         * @description The state of a new endpoint until a majority of nodes has probed it.
+                         * @enum {string}
+                         */
+                        initialState?: "Up" | "Down";
+                        /**
+                         * @description The PROXY header that probes send. Default: that of sessions, and none if the probe has another address or port.
+                         * @enum {string}
+                         */
+                        proxyProtocol?: "None" | "V1" | "V2";
+                        /** @description Timeout of a probe. Default: 2s, or the interval if that is longer. */
+                        timeout?: string;
+                        /** @description Timeout for a probe's TCP connect. If set, `timeout` starts once the probe is connected. */
+                        connectTimeout?: string;
+                        /**
+                         * Format: int32
+                         * @description Consecutive failed probes after which a node considers the endpoint down. Default 3.
+                         */
+                        unhealthyThreshold?: number;
+                        /**
+                         * Format: int32
+                         * @description Consecutive successful probes after which it is up again. Default 2.
+                         */
+                        healthyThreshold?: number;
+                        /** @description Another address or port to probe instead of the endpoint's. */
+                        overrides?: {
+                            /**
+                             * Format: int32
+                             * @description Port of every probe; default: the endpoint's.
+                             */
+                            port?: number;
+                            /**
+                             * Format: ip
+                             * @description Address of every probe; default: the endpoint's.
+                             */
+                            ip?: string;
+                        };
+                        /** @description The login of type PostgreSQL, MySQL, Galera or Redis. Default: the user `guideway` without a password. */
+                        secretRef?: {
+                            /**
+                             * @description Name of a Secret of type `guideway.dev/health-check` in the same namespace, with the keys `username`, `password` and optionally
+                             *     `database`.
+                             */
+                            name?: string;
+                        };
+                        /**
+                         * @description The servers that pass type PostgreSQL, MySQL or Redis. Default: Primary for a single writer that no quorum elects, and otherwise Any.
+                         * @enum {string}
+                         */
+                        role?: "Any" | "Primary" | "Replica";
+                        /** @description Settings for type HTTP. */
+                        http?: {
+                            /** @description Request path, such as `/primary`. Default `/`. */
+                            path?: string;
+                            /** @description Request method. Default GET. */
+                            method?: string;
+                            /** @description The `Host` header. Default: the probed address. */
+                            hostname?: string;
+                            /** @description Status codes that count as healthy. Default: 200, unless there are `expectedStatusRanges`. */
+                            expectedStatuses?: number[];
+                            /** @description Payload that the first 64 KiB of the response body must contain. Default: none. */
+                            expectedResponse?: {
+                                /**
+                                 * @description Encoding of the payload.
+                                 * @enum {string}
+                                 */
+                                type?: "Text" | "Binary";
+                                /** @description The payload, with type Text. */
+                                text?: string;
+                                /**
+                                 * Format: byte
+                                 * @description The payload in base64, with type Binary.
+                                 */
+                                binary?: string;
+                            };
+                            /** @description Ranges of further status codes that count as healthy. */
+                            expectedStatusRanges?: {
+                                /**
+                                 * Format: int32
+                                 * @description The lowest code.
+                                 */
+                                min?: number;
+                                /**
+                                 * Format: int32
+                                 * @description The highest code.
+                                 */
+                                max?: number;
+                            }[];
+                            /** @description Conditions that the first 64 KiB of the response body must all meet. */
+                            expect?: {
+                                /** @description Text that the response must contain. */
+                                text?: string;
+                                /**
+                                 * Format: byte
+                                 * @description Bytes that the response must contain, in base64.
+                                 */
+                                binary?: string;
+                                /** @description A regular expression that must match part of the response; without look-around and backreferences. */
+                                regex?: string;
+                                /** @description Makes a match fail the probe. */
+                                invert?: boolean;
+                            }[];
+                            /** @description The MD5 digest of the whole response body, in hexadecimal. The response must fit into 64 KiB. Default: none. */
+                            expectedMD5?: string;
+                            /** @description Further request headers. `User-Agent` and `Accept` replace the probe's own. */
+                            headers?: {
+                                /** @description Name of the header. */
+                                name?: string;
+                                /** @description Its value; either this or `secretKeyRef`. */
+                                value?: string;
+                                /** @description Takes the value from a Secret, without surrounding white space. */
+                                secretKeyRef?: {
+                                    /** @description Name of the Secret. */
+                                    name?: string;
+                                    /** @description Key of the value. */
+                                    key?: string;
+                                };
+                            }[];
+                            /** @description The request body. Default: none. */
+                            body?: {
+                                /** @description The bytes as text. */
+                                text?: string;
+                                /**
+                                 * Format: byte
+                                 * @description The bytes in base64.
+                                 */
+                                binary?: string;
+                                /** @description Takes the bytes from a Secret. */
+                                secretKeyRef?: {
+                                    /** @description Name of the Secret. */
+                                    name?: string;
+                                    /** @description Key of the value. */
+                                    key?: string;
+                                };
+                            };
+                        };
+                        /** @description Settings for type TCP; absent means that a successful connect is enough. */
+                        tcp?: {
+                            /** @description Payload to send after connecting. Default: none. */
+                            send?: {
+                                /**
+                                 * @description Encoding of the payload.
+                                 * @enum {string}
+                                 */
+                                type?: "Text" | "Binary";
+                                /** @description The payload, with type Text. */
+                                text?: string;
+                                /**
+                                 * Format: byte
+                                 * @description The payload in base64, with type Binary.
+                                 */
+                                binary?: string;
+                            };
+                            /** @description Payload that the first 64 KiB of the response must contain. Default: none. */
+                            receive?: {
+                                /**
+                                 * @description Encoding of the payload.
+                                 * @enum {string}
+                                 */
+                                type?: "Text" | "Binary";
+                                /** @description The payload, with type Text. */
+                                text?: string;
+                                /**
+                                 * Format: byte
+                                 * @description The payload in base64, with type Binary.
+                                 */
+                                binary?: string;
+                            };
+                            /** @description A sequence of steps, in place of `send` and `receive`. */
+                            steps?: {
+                                /** @description Closes the previous connection and opens another. Implied before a first step of another kind. */
+                                connect?: {
+                                    /**
+                                     * Format: int32
+                                     * @description Port. Default: the probed port.
+                                     */
+                                    port?: number;
+                                    /** @description Whether to use TLS. Default: whether the check has `tls`. */
+                                    tls?: boolean;
+                                };
+                                /** @description Discards the response so far, and sends. Consecutive sends are written together. */
+                                send?: {
+                                    /** @description The bytes as text. */
+                                    text?: string;
+                                    /**
+                                     * Format: byte
+                                     * @description The bytes in base64.
+                                     */
+                                    binary?: string;
+                                    /** @description Takes the bytes from a Secret. */
+                                    secretKeyRef?: {
+                                        /** @description Name of the Secret. */
+                                        name?: string;
+                                        /** @description Key of the value. */
+                                        key?: string;
+                                    };
+                                };
+                                /** @description Waits until the response matches. With `invert`, tests what has arrived, which is at least one byte. */
+                                expect?: {
+                                    /** @description Text that the response must contain. */
+                                    text?: string;
+                                    /**
+                                     * Format: byte
+                                     * @description Bytes that the response must contain, in base64.
+                                     */
+                                    binary?: string;
+                                    /** @description A regular expression that must match part of the response; without look-around and backreferences. */
+                                    regex?: string;
+                                    /** @description Makes a match fail the probe. */
+                                    invert?: boolean;
+                                };
+                            }[];
+                        };
+                        /** @description Settings for type UDP. */
+                        udp?: {
+                            /** @description Payload to send. */
+                            send?: {
+                                /**
+                                 * @description Encoding of the payload.
+                                 * @enum {string}
+                                 */
+                                type?: "Text" | "Binary";
+                                /** @description The payload, with type Text. */
+                                text?: string;
+                                /**
+                                 * Format: byte
+                                 * @description The payload in base64, with type Binary.
+                                 */
+                                binary?: string;
+                            };
+                            /** @description Payload that the reply must contain. Default: any reply passes. */
+                            receive?: {
+                                /**
+                                 * @description Encoding of the payload.
+                                 * @enum {string}
+                                 */
+                                type?: "Text" | "Binary";
+                                /** @description The payload, with type Text. */
+                                text?: string;
+                                /**
+                                 * Format: byte
+                                 * @description The payload in base64, with type Binary.
+                                 */
+                                binary?: string;
+                            };
+                        };
+                        /** @description Settings for type TLS. With another type that uses TCP, runs the probe over TLS. Without a CA, any certificate is accepted. */
+                        tls?: {
+                            /** @description Server name to send (SNI). Default: none. */
+                            hostname?: string;
+                            /**
+                             * @description CA certificates in PEM. One of them must have signed the endpoint's certificate, which must match `hostname`, or without
+                             *     one the address.
+                             */
+                            caCertificates?: string;
+                            /** @description `System` to use the node's system trust store instead. */
+                            wellKnownCACertificates?: string;
+                            /** @description The certificate to present if the endpoint asks for one. Default: none. */
+                            clientCertificateRef?: {
+                                /** @description Name of a Secret of type `kubernetes.io/tls` in the same namespace. */
+                                name?: string;
+                            };
+                        };
+                        /** @description Settings for type DNS. */
+                        dns?: {
+                            /** @description The name whose SOA record is queried. Default: the root. */
+                            name?: string;
+                        };
+                        /** @description Settings for type GRPC. */
+                        grpc?: {
+                            /** @description The service to ask about. Default: the whole server. */
+                            service?: string;
+                            /** @description The `:authority` header. Default: `tls.hostname`, or else the probed address. */
+                            authority?: string;
+                        };
+                    };
+                    /**
+                     * @description Passive health checks (outlier detection): each node temporarily ejects an endpoint at which its own sessions fail. Absent
+                     *     means off.
+                     */
+                    passive?: {
+                        /**
+                         * Format: int32
+                         * @description Consecutive failures after which the endpoint is ejected. Default 5.
+                         */
+                        consecutiveLocalOriginFailures?: number;
+                        /**
+                         * Format: int32
+                         * @description Percentage of failed attempts within an interval at which the endpoint is ejected; needs at least 20 attempts. Default:
+                         *     off.
+                         */
+                        failurePercentageThreshold?: number;
+                        /** @description Interval over which attempts are counted for `failurePercentageThreshold`. Default 3s. */
+                        interval?: string;
+                        /** @description Duration of the first ejection; it doubles with each ejection that follows soon after. Default 30s. */
+                        baseEjectionTime?: string;
+                        /** @description Maximum duration of an ejection. Default 300s, or `baseEjectionTime` if that is longer. */
+                        maxEjectionTime?: string;
+                        /**
+                         * Format: int32
+                         * @description Maximum percentage of a backendRef's endpoints that may be ejected at once, counting those that the cluster has marked
+                         *     down. Ejection also never leaves fewer than `panicThreshold`. Default 50.
+                         */
+                        maxEjectionPercent?: number;
+                        /** @description Counts only failed connects, as nginx does, and not connections that the endpoint accepts and then resets. Default false. */
+                        ignoreResets?: boolean;
+                    };
+                    /** @description HAProxy's agent check: every node polls an agent for each endpoint's state and weight. Absent means off. */
+                    agent?: {
+                        /**
+                         * Format: int32
+                         * @description Port of the agent.
+                         */
+                        port?: number;
+                        /**
+                         * Format: ip
+                         * @description Address of the agent. Default: the endpoint's.
+                         */
+                        ip?: string;
+                        /** @description Interval between polls, and the timeout of each. Default 2s. */
+                        interval?: string;
+                        /** @description Text to send after connecting. Default: none. */
+                        send?: string;
+                    };
+                    /**
+                     * Format: int32
+                     * @description If fewer than this percentage of a backendRef's endpoints are healthy, new sessions go to all of them. Default 0: an
+                     *     unhealthy endpoint is never used.
+                     */
+                    panicThreshold?: number;
+                    /**
+                     * @description What happens to TCP sessions when the cluster marks their endpoint down. UDP flows always move to another endpoint.
+                     * @enum {string}
+                     */
+                    sessionsOnDown?: "Keep" | "Close";
+                    /** @description Ramps up the weight of an endpoint that recovers or is added to others; absent means full weight at once. */
+                    slowStart?: {
+                        /**
+                         * @description Duration of the ramp: the endpoint starts at a quarter of its weight, and gains another quarter after each third of the
+                         *     window.
+                         */
+                        window?: string;
+                    };
+                };
+                /** @description PROXY protocol toward endpoints; absent means off. */
+                proxyProtocol?: {
+                    /**
+                     * @description Protocol version. UDP supports only V2; with V1, datagrams have no header.
+                     * @enum {string}
+                     */
+                    version?: "V1" | "V2";
+                    /**
+                     * @description Which datagrams of a UDP flow have a header. Default: the first, which may get lost.
+                     * @enum {string}
+                     */
+                    udp?: "FirstDatagram" | "EachDatagram";
+                    /** @description Whether V2 headers include a CRC32C checksum. Default false. */
+                    checksum?: boolean;
+                };
+                /** @description Connection limits per endpoint; absent means unlimited. */
+                circuitBreaker?: {
+                    /** @description Limits that apply to each endpoint separately. */
+                    perEndpoint?: {
+                        /**
+                         * Format: int32
+                         * @description Maximum number of TCP and TLS sessions to one endpoint. Default: unlimited.
+                         */
+                        maxConnections?: number;
+                    };
+                    /**
+                     * Format: int32
+                     * @description Maximum number of TCP and TLS sessions queued for one endpoint that is at its connection limit; 0 disables queueing. A
+                     *     session waits up to `timeout.tcp.connectTimeout`, and then tries the next endpoint. Default 1024.
+                     */
+                    maxPendingRequests?: number;
+                    /**
+                     * @description Closes a connection that is still queued this long after it was accepted. Default: it waits for `connectTimeout` at each
+                     *     endpoint.
+                     */
+                    queueTimeout?: string;
+                    /**
+                     * @description Whether `perEndpoint.maxConnections` applies to each node or to the whole cluster. Each node has its own queue. Default: Node.
+                     * @enum {string}
+                     */
+                    scope?: "Node" | "Cluster";
+                };
+                /** @description Whether sessions are proxied or forwarded in the kernel. Default: defaultForwardingMode of the IPAddressPool. */
+                forwarding?: {
+                    /**
+                     * @description The mode of new sessions; existing ones keep theirs. Default Proxy.
+                     * @enum {string}
+                     */
+                    mode?: "Proxy" | "NAT" | "DirectReturn" | "Auto";
+                    /**
+                     * @description Whether endpoints see the client's address as the source, as they always do with DirectReturn. They must route their replies
+                     *     through the nodes; `guideway endpoint-config` prints the rule.
+                     */
+                    preserveClientAddress?: boolean;
+                };
+            };
+            /** @description Any other setting of a Backend. An entry of its `endpoints` refines the endpoint with that address, or names SRV records. */
+            backend?: {
+                /** @description The endpoints; each address and port must be unique. */
+                endpoints?: {
+                    /**
+                     * Format: ip
+                     * @description Address; exactly one of this, `hostname` and `srv`.
+                     */
+                    ip?: string;
+                    /** @description DNS name (RFC 1123), resolved by the nodes. */
+                    hostname?: string;
+                    /** @description DNS SRV records (RFC 2782), which give addresses, ports and weights. */
+                    srv?: {
+                        /** @description The name of the records, such as `_postgresql._tcp.example.com` or `db.service.consul`. */
+                        name?: string;
+                        /**
+                         * @description What the records' priorities mean.
+                         * @enum {string}
+                         */
+                        priority?: "Standby" | "Ignore";
+                    };
+                    /**
+                     * Format: int32
+                     * @description Port; required, except with `srv`.
+                     */
+                    port?: number;
+                    /**
+                     * Format: int32
+                     * @description Share of the traffic, relative to the other endpoints; 0 means none.
+                     */
+                    weight?: number;
+                    /** @description Name of its server. The endpoints of a namespace with one name are drained together. It does not affect the choice of an endpoint. */
+                    server?: string;
+                    /** @description Zone of the endpoint. */
+                    zone?: string;
+                    /** @description Makes it a standby endpoint, which takes traffic only while no other endpoint answers. */
+                    backup?: boolean;
+                    /** @description Health check settings that differ for this endpoint. */
+                    healthCheck?: {
+                        /**
+                         * Format: int32
+                         * @description Port to probe; replaces `active.overrides.port`.
+                         */
+                        port?: number;
+                        /**
+                         * Format: ip
+                         * @description Address to probe; replaces `active.overrides.ip`.
+                         */
+                        ip?: string;
+                        /** @description Replaces `active.tls.hostname` in a check that uses TLS. */
+                        tlsHostname?: string;
+                        /** @description Replaces `active.http.expectedMD5` in an HTTP check. */
+                        expectedMD5?: string;
+                        /**
+                         * Format: int32
+                         * @description Replaces `agent.port`.
+                         */
+                        agentPort?: number;
+                        /** @description Exempts the endpoint from the active check. Agent and passive checks still apply. */
+                        disabled?: boolean;
+                        /** @description Replaces `passive`. */
+                        passive?: {
+                            /**
+                             * Format: int32
+                             * @description Consecutive failures after which the endpoint is ejected. Default 5.
+                             */
+                            consecutiveLocalOriginFailures?: number;
+                            /**
+                             * Format: int32
+                             * @description Percentage of failed attempts within an interval at which the endpoint is ejected; needs at least 20 attempts. Default:
+                             *     off.
+                             */
+                            failurePercentageThreshold?: number;
+                            /** @description Interval over which attempts are counted for `failurePercentageThreshold`. Default 3s. */
+                            interval?: string;
+                            /** @description Duration of the first ejection; it doubles with each ejection that follows soon after. Default 30s. */
+                            baseEjectionTime?: string;
+                            /** @description Maximum duration of an ejection. Default 300s, or `baseEjectionTime` if that is longer. */
+                            maxEjectionTime?: string;
+                            /**
+                             * Format: int32
+                             * @description Maximum percentage of a backendRef's endpoints that may be ejected at once, counting those that the cluster has marked
+                             *     down. Ejection also never leaves fewer than `panicThreshold`. Default 50.
+                             */
+                            maxEjectionPercent?: number;
+                            /** @description Counts only failed connects, as nginx does, and not connections that the endpoint accepts and then resets. Default false. */
+                            ignoreResets?: boolean;
+                        };
+                    };
+                    /** @description While this quorum holds and the endpoint is up, it takes all new sessions, and the others take none. */
+                    quorum?: {
+                        /**
+                         * @description The Backend of the voters, in the same namespace. It needs an active health check, and must be a backendRef of the same
+                         *     route, usually with weight 0.
+                         */
+                        backend?: string;
+                        /**
+                         * Format: int32
+                         * @description How many of its endpoints must be up.
+                         */
+                        minUp?: number;
+                    };
+                    /**
+                     * Format: int32
+                     * @description Replaces `circuitBreaker.perEndpoint.maxConnections` of a BackendTrafficPolicy. Without a `circuitBreaker`, no connection queues.
+                     */
+                    maxConnections?: number;
+                    /**
+                     * @description With `hostname`, uses only the addresses of this family, unless the name has none.
+                     * @enum {string}
+                     */
+                    preferredFamily?: "IPv4" | "IPv6";
+                }[];
+                /** @description Health checks of the endpoints; a health check in a BackendTrafficPolicy takes precedence. */
+                healthCheck?: {
+                    /** @description Active health checks: every node probes every endpoint. Absent means off. */
+                    active?: {
+                        /**
+                         * @description Type of the probe.
+                         * @enum {string}
+                         */
+                        type?: "TCP" | "HTTP" | "UDP" | "DNS" | "PostgreSQL" | "Redis" | "MQTT" | "SMTP" | "TLS" | "MySQL" | "GRPC" | "QUIC" | "Galera" | "NTP";
+                        /** @description Interval between probes while the endpoint's state is stable. Default 2s, or 500ms for a TCP probe that only connects. */
+                        interval?: string;
+                        /** @description Interval between probes while the endpoint's state is unknown or changing. Default: a fifth of the interval. */
+                        retryInterval?: string;
+                        /** @description Interval between probes while the endpoint is down. Default: the interval. */
+                        unhealthyInterval?: string;
+                        /**
+                         * @description The state of a new endpoint until a majority of nodes has probed it.
+                         * @enum {string}
+                         */
+                        initialState?: "Up" | "Down";
+                        /**
+                         * @description The PROXY header that probes send. Default: that of sessions, and none if the probe has another address or port.
+                         * @enum {string}
+                         */
+                        proxyProtocol?: "None" | "V1" | "V2";
+                        /** @description Timeout of a probe. Default: 2s, or the interval if that is longer. */
+                        timeout?: string;
+                        /** @description Timeout for a probe's TCP connect. If set, `timeout` starts once the probe is connected. */
+                        connectTimeout?: string;
+                        /**
+                         * Format: int32
+                         * @description Consecutive failed probes after which a node considers the endpoint down. Default 3.
+                         */
+                        unhealthyThreshold?: number;
+                        /**
+                         * Format: int32
+                         * @description Consecutive successful probes after which it is up again. Default 2.
+                         */
+                        healthyThreshold?: number;
+                        /** @description Another address or port to probe instead of the endpoint's. */
+                        overrides?: {
+                            /**
+                             * Format: int32
+                             * @description Port of every probe; default: the endpoint's.
+                             */
+                            port?: number;
+                            /**
+                             * Format: ip
+                             * @description Address of every probe; default: the endpoint's.
+                             */
+                            ip?: string;
+                        };
+                        /** @description The login of type PostgreSQL, MySQL, Galera or Redis. Default: the user `guideway` without a password. */
+                        secretRef?: {
+                            /**
+                             * @description Name of a Secret of type `guideway.dev/health-check` in the same namespace, with the keys `username`, `password` and optionally
+                             *     `database`.
+                             */
+                            name?: string;
+                        };
+                        /**
+                         * @description The servers that pass type PostgreSQL, MySQL or Redis. Default: Primary for a single writer that no quorum elects, and otherwise Any.
+                         * @enum {string}
+                         */
+                        role?: "Any" | "Primary" | "Replica";
+                        /** @description Settings for type HTTP. */
+                        http?: {
+                            /** @description Request path, such as `/primary`. Default `/`. */
+                            path?: string;
+                            /** @description Request method. Default GET. */
+                            method?: string;
+                            /** @description The `Host` header. Default: the probed address. */
+                            hostname?: string;
+                            /** @description Status codes that count as healthy. Default: 200, unless there are `expectedStatusRanges`. */
+                            expectedStatuses?: number[];
+                            /** @description Payload that the first 64 KiB of the response body must contain. Default: none. */
+                            expectedResponse?: {
+                                /**
+                                 * @description Encoding of the payload.
+                                 * @enum {string}
+                                 */
+                                type?: "Text" | "Binary";
+                                /** @description The payload, with type Text. */
+                                text?: string;
+                                /**
+                                 * Format: byte
+                                 * @description The payload in base64, with type Binary.
+                                 */
+                                binary?: string;
+                            };
+                            /** @description Ranges of further status codes that count as healthy. */
+                            expectedStatusRanges?: {
+                                /**
+                                 * Format: int32
+                                 * @description The lowest code.
+                                 */
+                                min?: number;
+                                /**
+                                 * Format: int32
+                                 * @description The highest code.
+                                 */
+                                max?: number;
+                            }[];
+                            /** @description Conditions that the first 64 KiB of the response body must all meet. */
+                            expect?: {
+                                /** @description Text that the response must contain. */
+                                text?: string;
+                                /**
+                                 * Format: byte
+                                 * @description Bytes that the response must contain, in base64.
+                                 */
+                                binary?: string;
+                                /** @description A regular expression that must match part of the response; without look-around and backreferences. */
+                                regex?: string;
+                                /** @description Makes a match fail the probe. */
+                                invert?: boolean;
+                            }[];
+                            /** @description The MD5 digest of the whole response body, in hexadecimal. The response must fit into 64 KiB. Default: none. */
+                            expectedMD5?: string;
+                            /** @description Further request headers. `User-Agent` and `Accept` replace the probe's own. */
+                            headers?: {
+                                /** @description Name of the header. */
+                                name?: string;
+                                /** @description Its value; either this or `secretKeyRef`. */
+                                value?: string;
+                                /** @description Takes the value from a Secret, without surrounding white space. */
+                                secretKeyRef?: {
+                                    /** @description Name of the Secret. */
+                                    name?: string;
+                                    /** @description Key of the value. */
+                                    key?: string;
+                                };
+                            }[];
+                            /** @description The request body. Default: none. */
+                            body?: {
+                                /** @description The bytes as text. */
+                                text?: string;
+                                /**
+                                 * Format: byte
+                                 * @description The bytes in base64.
+                                 */
+                                binary?: string;
+                                /** @description Takes the bytes from a Secret. */
+                                secretKeyRef?: {
+                                    /** @description Name of the Secret. */
+                                    name?: string;
+                                    /** @description Key of the value. */
+                                    key?: string;
+                                };
+                            };
+                        };
+                        /** @description Settings for type TCP; absent means that a successful connect is enough. */
+                        tcp?: {
+                            /** @description Payload to send after connecting. Default: none. */
+                            send?: {
+                                /**
+                                 * @description Encoding of the payload.
+                                 * @enum {string}
+                                 */
+                                type?: "Text" | "Binary";
+                                /** @description The payload, with type Text. */
+                                text?: string;
+                                /**
+                                 * Format: byte
+                                 * @description The payload in base64, with type Binary.
+                                 */
+                                binary?: string;
+                            };
+                            /** @description Payload that the first 64 KiB of the response must contain. Default: none. */
+                            receive?: {
+                                /**
+                                 * @description Encoding of the payload.
+                                 * @enum {string}
+                                 */
+                                type?: "Text" | "Binary";
+                                /** @description The payload, with type Text. */
+                                text?: string;
+                                /**
+                                 * Format: byte
+                                 * @description The payload in base64, with type Binary.
+                                 */
+                                binary?: string;
+                            };
+                            /** @description A sequence of steps, in place of `send` and `receive`. */
+                            steps?: {
+                                /** @description Closes the previous connection and opens another. Implied before a first step of another kind. */
+                                connect?: {
+                                    /**
+                                     * Format: int32
+                                     * @description Port. Default: the probed port.
+                                     */
+                                    port?: number;
+                                    /** @description Whether to use TLS. Default: whether the check has `tls`. */
+                                    tls?: boolean;
+                                };
+                                /** @description Discards the response so far, and sends. Consecutive sends are written together. */
+                                send?: {
+                                    /** @description The bytes as text. */
+                                    text?: string;
+                                    /**
+                                     * Format: byte
+                                     * @description The bytes in base64.
+                                     */
+                                    binary?: string;
+                                    /** @description Takes the bytes from a Secret. */
+                                    secretKeyRef?: {
+                                        /** @description Name of the Secret. */
+                                        name?: string;
+                                        /** @description Key of the value. */
+                                        key?: string;
+                                    };
+                                };
+                                /** @description Waits until the response matches. With `invert`, tests what has arrived, which is at least one byte. */
+                                expect?: {
+                                    /** @description Text that the response must contain. */
+                                    text?: string;
+                                    /**
+                                     * Format: byte
+                                     * @description Bytes that the response must contain, in base64.
+                                     */
+                                    binary?: string;
+                                    /** @description A regular expression that must match part of the response; without look-around and backreferences. */
+                                    regex?: string;
+                                    /** @description Makes a match fail the probe. */
+                                    invert?: boolean;
+                                };
+                            }[];
+                        };
+                        /** @description Settings for type UDP. */
+                        udp?: {
+                            /** @description Payload to send. */
+                            send?: {
+                                /**
+                                 * @description Encoding of the payload.
+                                 * @enum {string}
+                                 */
+                                type?: "Text" | "Binary";
+                                /** @description The payload, with type Text. */
+                                text?: string;
+                                /**
+                                 * Format: byte
+                                 * @description The payload in base64, with type Binary.
+                                 */
+                                binary?: string;
+                            };
+                            /** @description Payload that the reply must contain. Default: any reply passes. */
+                            receive?: {
+                                /**
+                                 * @description Encoding of the payload.
+                                 * @enum {string}
+                                 */
+                                type?: "Text" | "Binary";
+                                /** @description The payload, with type Text. */
+                                text?: string;
+                                /**
+                                 * Format: byte
+                                 * @description The payload in base64, with type Binary.
+                                 */
+                                binary?: string;
+                            };
+                        };
+                        /** @description Settings for type TLS. With another type that uses TCP, runs the probe over TLS. Without a CA, any certificate is accepted. */
+                        tls?: {
+                            /** @description Server name to send (SNI). Default: none. */
+                            hostname?: string;
+                            /**
+                             * @description CA certificates in PEM. One of them must have signed the endpoint's certificate, which must match `hostname`, or without
+                             *     one the address.
+                             */
+                            caCertificates?: string;
+                            /** @description `System` to use the node's system trust store instead. */
+                            wellKnownCACertificates?: string;
+                            /** @description The certificate to present if the endpoint asks for one. Default: none. */
+                            clientCertificateRef?: {
+                                /** @description Name of a Secret of type `kubernetes.io/tls` in the same namespace. */
+                                name?: string;
+                            };
+                        };
+                        /** @description Settings for type DNS. */
+                        dns?: {
+                            /** @description The name whose SOA record is queried. Default: the root. */
+                            name?: string;
+                        };
+                        /** @description Settings for type GRPC. */
+                        grpc?: {
+                            /** @description The service to ask about. Default: the whole server. */
+                            service?: string;
+                            /** @description The `:authority` header. Default: `tls.hostname`, or else the probed address. */
+                            authority?: string;
+                        };
+                    };
+                    /**
+                     * @description Passive health checks (outlier detection): each node temporarily ejects an endpoint at which its own sessions fail. Absent
+                     *     means off.
+                     */
+                    passive?: {
+                        /**
+                         * Format: int32
+                         * @description Consecutive failures after which the endpoint is ejected. Default 5.
+                         */
+                        consecutiveLocalOriginFailures?: number;
+                        /**
+                         * Format: int32
+                         * @description Percentage of failed attempts within an interval at which the endpoint is ejected; needs at least 20 attempts. Default:
+                         *     off.
+                         */
+                        failurePercentageThreshold?: number;
+                        /** @description Interval over which attempts are counted for `failurePercentageThreshold`. Default 3s. */
+                        interval?: string;
+                        /** @description Duration of the first ejection; it doubles with each ejection that follows soon after. Default 30s. */
+                        baseEjectionTime?: string;
+                        /** @description Maximum duration of an ejection. Default 300s, or `baseEjectionTime` if that is longer. */
+                        maxEjectionTime?: string;
+                        /**
+                         * Format: int32
+                         * @description Maximum percentage of a backendRef's endpoints that may be ejected at once, counting those that the cluster has marked
+                         *     down. Ejection also never leaves fewer than `panicThreshold`. Default 50.
+                         */
+                        maxEjectionPercent?: number;
+                        /** @description Counts only failed connects, as nginx does, and not connections that the endpoint accepts and then resets. Default false. */
+                        ignoreResets?: boolean;
+                    };
+                    /** @description HAProxy's agent check: every node polls an agent for each endpoint's state and weight. Absent means off. */
+                    agent?: {
+                        /**
+                         * Format: int32
+                         * @description Port of the agent.
+                         */
+                        port?: number;
+                        /**
+                         * Format: ip
+                         * @description Address of the agent. Default: the endpoint's.
+                         */
+                        ip?: string;
+                        /** @description Interval between polls, and the timeout of each. Default 2s. */
+                        interval?: string;
+                        /** @description Text to send after connecting. Default: none. */
+                        send?: string;
+                    };
+                    /**
+                     * Format: int32
+                     * @description If fewer than this percentage of a backendRef's endpoints are healthy, new sessions go to all of them. Default 0: an
+                     *     unhealthy endpoint is never used.
+                     */
+                    panicThreshold?: number;
+                    /**
+                     * @description What happens to TCP sessions when the cluster marks their endpoint down. UDP flows always move to another endpoint.
+                     * @enum {string}
+                     */
+                    sessionsOnDown?: "Keep" | "Close";
+                    /** @description Ramps up the weight of an endpoint that recovers or is added to others; absent means full weight at once. */
+                    slowStart?: {
+                        /**
+                         * @description Duration of the ramp: the endpoint starts at a quarter of its weight, and gains another quarter after each third of the
+                         *     window.
+                         */
+                        window?: string;
+                    };
+                };
+                /** @description How the endpoints with `backup: true` are used. */
+                standby?: {
+                    /**
+                     * @description Which of them take traffic while no primary endpoint answers.
+                     * @enum {string}
+                     */
+                    mode?: "All" | "First";
+                    /**
+                     * @description What happens to their sessions when a primary endpoint is back.
+                     * @enum {string}
+                     */
+                    failback?: "Keep" | "Close";
+                    /**
+                     * @description Whether a connection goes on to the next endpoint, standby ones included, when its own is at
+                     *     `circuitBreaker.perEndpoint.maxConnections`. It queues only at the last. Default false.
+                     */
+                    overflow?: boolean;
+                };
+                /** @description Sends all connections to one endpoint at a time. Its routes then need a quorum of nodes. */
+                singleWriter?: {
+                    /**
+                     * @description How long a node passes data to the writer without hearing from a quorum, and so how long a change of the writer waits for an
+                     *     unreachable node. From 1s to 1m. Default 3s.
+                     */
+                    leaseDuration?: string;
+                    /** @description How long a new connection waits for a writer before it is refused. Up to 5m. Default 10s. */
+                    holdNewSessions?: string;
+                };
+            };
+            /** @description The settings of a BackendTLSPolicy, which encrypts the connections to the endpoints. */
+            backendTLS?: {
+                /** @description How endpoint certificates are verified. */
+                validation?: {
+                    /** @description CA bundles: ConfigMaps or Secrets with the key `ca.crt`. */
+                    caCertificateRefs?: {
+                        /** @description Group of the referent; empty for the core group. */
+                        group?: string;
+                        /** @description Kind of the referent. */
+                        kind?: string;
+                        /** @description Name of the referent. */
+                        name?: string;
+                    }[];
+                    /** @description `System` to use the node's system trust store. */
+                    wellKnownCACertificates?: string;
+                    /** @description SNI sent to endpoints. Their certificate must match it unless `subjectAltNames` is set. */
+                    hostname?: string;
+                    /** @description Subject alternative names; the certificate must have at least one of them. */
+                    subjectAltNames?: {
+                        /**
+                         * @description Which of the other two fields is set.
+                         * @enum {string}
+                         */
+                        type?: "Hostname" | "URI";
+                        /** @description DNS name, optionally with a wildcard as first label. */
+                        hostname?: string;
+                        /** @description URI, such as a SPIFFE identity. */
+                        uri?: string;
+                    }[];
+                };
+                /** @description Implementation-specific options, with domain-prefixed keys. */
+                options?: {
+                    [key: string]: string;
+                };
+            };
+            /** @description Endpoints to add, while the others stay. Only in a POST or a merge patch. */
+            addEndpoints?: string[];
+            /** @description Endpoints or servers to remove, while the others stay. Only in a merge patch. */
+            removeEndpoints?: string[];
+            /** @description Fields that return to their defaults before the others apply. Only in a merge patch. */
+            reset?: ("standby" | "addresses" | "allow" | "check" | "checkInterval" | "checkSecret" | "closeOnDown" | "forwarding" | "preserveClientAddress" | "quic" | "acme" | "issuer" | "singleWriter" | "weights" | "affinity" | "affinityGroup" | "idleTimeout" | "proxyProtocol" | "certificate" | "clientPolicy" | "backendPolicy")[];
+        };
         /** @description A member of the cluster, as observed at the time of the request. */
         "dev.guideway.v1alpha1.Node": {
             /** @description Group and version of the object's schema. */
@@ -5600,7 +7148,7 @@ export interface components {
                 endpoint?: string;
                 /** @description The health check that every node runs. A Passive check has only a type. */
                 check?: {
-                    /** @description Type of the health check; HTTPS for an HTTP check over TLS. */
+                    /** @description Type of the health check. */
                     type?: string;
                     /** @description address:port that probes are sent to. */
                     target?: string;
@@ -5671,7 +7219,7 @@ export interface components {
                      * @description Time of the vote.
                      */
                     since?: string;
-                    /** @description Reason for the vote, or the answer of a server that is full. */
+                    /** @description Reason for the vote. */
                     reason?: string;
                     /** @description Present while passive health checks on this node have ejected the endpoint. Omitted in lists and watches. */
                     ejected?: {
@@ -5688,7 +7236,7 @@ export interface components {
                     };
                     /** @description Result of the node's last probe. Omitted in lists and watches. */
                     lastProbe?: {
-                        /** @description Whether the probe succeeded. A server that is full passes unless it is down on the node. */
+                        /** @description Whether the probe succeeded. */
                         passed?: boolean;
                         /**
                          * Format: int64
@@ -5700,7 +7248,7 @@ export interface components {
                          * @description Time since the probe finished, in milliseconds.
                          */
                         ageMs?: number;
-                        /** @description Why the probe failed or could not be sent, or the answer of a server that is full. */
+                        /** @description Why the probe failed or could not be sent. */
                         reason?: string;
                     };
                 }[];
@@ -5936,895 +7484,6 @@ export interface components {
                 continue?: string;
             };
         };
-        /** @description A service as one object. It stands for a Backend, a Gateway, routes and a policy, and needs the permissions for those. */
-        "dev.guideway.v1alpha1.ExposedService": {
-            /** @description Group and version of the object's schema. */
-            apiVersion?: string;
-            /** @description Kind of the object. */
-            kind?: string;
-            /** @description Standard object metadata. */
-            metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
-            /** @description Its settings. */
-            spec?: {
-                /** @description Ports to listen on, at most 16; required for a new service. */
-                ports?: number[];
-                /** @description TCP, UDP or TLS; it cannot change. Default: TCP, or TLS with `hostnames`. */
-                protocol?: string;
-                /** @description The servers as `HOST:PORT`, or as `HOST` for the ports of the service; required for a new service. `NAME=` before one names its server. */
-                endpoints?: string[];
-                /** @description Endpoints to add, while the others stay. Only in a request. */
-                addEndpoints?: string[];
-                /** @description Endpoints or servers to remove, while the others stay. Only in a request. */
-                removeEndpoints?: string[];
-                /** @description Relative shares by endpoint or server. Those that an update omits stay. Default: 1. */
-                weights?: {
-                    [key: string]: number;
-                };
-                /** @description Endpoints that take traffic only while no other answers. */
-                standby?: string[];
-                /** @description Sends all connections to one healthy endpoint, and never to two at once. */
-                singleWriter?: boolean;
-                /** @description The server names of a TLS service, which lets services share a port. `*` takes the names that no other service has, and the clients without one. */
-                hostnames?: string[];
-                /** @description Terminates TLS with a certificate that is ordered by ACME. */
-                acme?: boolean;
-                /** @description The ACMEIssuer. Default: the one named default. */
-                issuer?: string;
-                /** @description Also routes QUIC with these server names, from the same UDP port. */
-                quic?: boolean;
-                /** @description IP addresses to listen on, or names of IPAddressPools. Default: an address of a pool with autoAssign, or else the nodes' own. */
-                addresses?: string[];
-                /** @description The addresses and CIDRs of the clients to admit, or `any`. Default: those that the nodes' firewalls admit. */
-                allow?: string[];
-                /** @description The health check, as `guideway expose --check` takes it, such as `postgresql` or `http:/healthz`. Default: tcp, or passive for UDP. */
-                check?: string;
-                /** @description The time between probes. Default: 2s, or 500ms for the check tcp. */
-                checkInterval?: string;
-                /** @description The Secret that the check postgresql, mysql, galera or redis logs in with. */
-                checkSecret?: string;
-                /** @description Closes the TCP connections of an endpoint when it fails its health check. */
-                closeOnDown?: boolean;
-                /**
-                 * @description The forwarding mode. Default: that of the IPAddressPool, or else Proxy.
-                 * @enum {string}
-                 */
-                forwarding?: "Proxy" | "NAT" | "DirectReturn" | "Auto";
-                /** @description Lets the endpoints see the clients' addresses. */
-                preserveClientAddress?: boolean;
-                /** @description Keeps each client address on one server, across all ports. */
-                affinity?: boolean;
-                /** @description Like `affinity`, and across every service of the namespace that names this group. */
-                affinityGroup?: string;
-                /** @description Closes sessions that have had no data for this long. Default: 1h, or 60s for UDP. */
-                idleTimeout?: string;
-                /** @description Sends each server the client's address in a PROXY protocol header: V1 or V2. */
-                proxyProtocol?: string;
-                /** @description Terminates TLS with the certificate in this Secret. */
-                certificate?: string;
-                /** @description Answers each HTTP request with 308 and the same host, path and query over HTTPS. Such a service has no endpoints. */
-                redirectToHTTPS?: boolean;
-                /** @description Any other setting of a ClientTrafficPolicy. An update merges it into the stored ones. */
-                clientPolicy?: {
-                    /** @description Whether less specific policies supply the settings that this one lacks. Default true. */
-                    inherit?: boolean;
-                    /** @description Timeouts toward clients. */
-                    timeout?: {
-                        /** @description TCP and TLS sessions. */
-                        tcp?: {
-                            /** @description Closes a session that has had no data in either direction for this long. Default 1h. */
-                            idleTimeout?: string;
-                            /** @description How long sent bytes may stay unacknowledged (`TCP_USER_TIMEOUT`, RFC 5482). Default: the kernel's. */
-                            userTimeout?: string;
-                        };
-                        /** @description Listeners of protocol TLS. */
-                        tls?: {
-                            /** @description Timeout for the complete ClientHello, and in Terminate mode for the whole handshake. Default 15s. */
-                            handshakeTimeout?: string;
-                        };
-                    };
-                    /** @description Source address ACL; absent allows every client. */
-                    authorization?: {
-                        /**
-                         * @description Action for an address that matches no rule.
-                         * @enum {string}
-                         */
-                        defaultAction?: "Allow" | "Deny";
-                        /** @description Rules by client CIDR. The longest matching prefix wins; at most 100 000 CIDRs in all rules together. */
-                        rules?: {
-                            /** @description Descriptive name of the rule. */
-                            name?: string;
-                            /**
-                             * @description Whether matching clients are allowed or denied.
-                             * @enum {string}
-                             */
-                            action?: "Allow" | "Deny";
-                            /** @description The clients that the rule matches. */
-                            principal?: {
-                                /** @description Client CIDRs or single addresses. IPv4-mapped IPv6 addresses count as IPv4. */
-                                clientCIDRs?: string[];
-                            };
-                        }[];
-                    };
-                    /** @description The address prefixes that identify one client for the limits. */
-                    client?: {
-                        /**
-                         * Format: int64
-                         * @description Prefix length that identifies an IPv4 client.
-                         */
-                        ipv4PrefixLength?: number;
-                        /**
-                         * Format: int64
-                         * @description Prefix length that identifies an IPv6 client. The default, 64, is the usual allocation of one household or host.
-                         */
-                        ipv6PrefixLength?: number;
-                    };
-                    /**
-                     * @description How a client is refused.
-                     * @enum {string}
-                     */
-                    refusalAction?: "Reset" | "Drop";
-                    /** @description Makes a TCP listener without a route answer each HTTP request with 308 and the same host, path and query over HTTPS. */
-                    redirectToHTTPS?: boolean;
-                    /** @description Connection and rate limits. */
-                    connection?: {
-                        /** @description Limits on concurrent connections. */
-                        connectionLimit?: {
-                            /**
-                             * Format: int64
-                             * @description Maximum connections per listener. Default: unlimited.
-                             */
-                            value?: number;
-                            /**
-                             * Format: int64
-                             * @description Maximum connections per client and listener. Default: unlimited.
-                             */
-                            perClient?: number;
-                            /**
-                             * Format: int64
-                             * @description Maximum connections per route, across all listeners. Default: unlimited.
-                             */
-                            perRoute?: number;
-                            /**
-                             * @description Whether `value`, `perClient` and `perRoute` apply to each node or to the whole cluster. Default: Node.
-                             * @enum {string}
-                             */
-                            scope?: "Node" | "Cluster";
-                            /** @description Closes a session this long after it was accepted, even if it is active. Default: never. */
-                            maxConnectionDuration?: string;
-                        };
-                        /** @description Rate limits on new connections and new UDP flows. */
-                        rateLimit?: {
-                            /** @description Rate limit per listener. Default: unlimited. */
-                            listener?: {
-                                /**
-                                 * Format: int64
-                                 * @description New connections allowed per `unit`.
-                                 */
-                                connections?: number;
-                                /**
-                                 * @description Time unit of the rate.
-                                 * @enum {string}
-                                 */
-                                unit?: "Second" | "Minute" | "Hour";
-                                /**
-                                 * Format: int64
-                                 * @description Size of the token bucket. Default: `connections`.
-                                 */
-                                burst?: number;
-                            };
-                            /** @description Rate limit per client and listener. Default: unlimited. */
-                            client?: {
-                                /**
-                                 * Format: int64
-                                 * @description New connections allowed per `unit`.
-                                 */
-                                connections?: number;
-                                /**
-                                 * @description Time unit of the rate.
-                                 * @enum {string}
-                                 */
-                                unit?: "Second" | "Minute" | "Hour";
-                                /**
-                                 * Format: int64
-                                 * @description Size of the token bucket. Default: `connections`.
-                                 */
-                                burst?: number;
-                            };
-                            /**
-                             * @description Whether `listener` and `client` apply to each node or to the whole cluster. Default: Node.
-                             * @enum {string}
-                             */
-                            scope?: "Node" | "Cluster";
-                        };
-                        /** @description Limits on TCP and TLS connections at which further clients wait, instead of being refused. */
-                        acceptLimits?: {
-                            /** @description The listeners of a namespace that use the same name count their connections together. */
-                            name?: string;
-                            /**
-                             * Format: int64
-                             * @description Maximum open connections. Default: unlimited.
-                             */
-                            connections?: number;
-                            /**
-                             * Format: int64
-                             * @description Maximum new connections per second. Default: unlimited.
-                             */
-                            connectionsPerSecond?: number;
-                        }[];
-                    };
-                    /** @description TCP keepalive toward clients; absent means off. */
-                    tcpKeepalive?: {
-                        /**
-                         * Format: int64
-                         * @description Unanswered probes after which the connection is dropped. Default: the kernel's, 9.
-                         */
-                        probes?: number;
-                        /** @description Idle time before the first probe, in whole seconds. Default: the kernel's, 2h. */
-                        idleTime?: string;
-                        /** @description Time between probes, in whole seconds. Default: the kernel's, 75s. */
-                        interval?: string;
-                    };
-                    /** @description UDP flow and rate limits. */
-                    udp?: {
-                        /**
-                         * Format: int64
-                         * @description Maximum flows per listener, on each node.
-                         */
-                        maxFlows?: number;
-                        /**
-                         * Format: int64
-                         * @description Maximum flows per client (see `client`) and listener, on each node.
-                         */
-                        maxFlowsPerClient?: number;
-                        /** @description Datagram rate limit per client. */
-                        rateLimit?: {
-                            /**
-                             * Format: int64
-                             * @description Datagrams per second. Default: unlimited.
-                             */
-                            packetsPerSecond?: number;
-                            /**
-                             * Format: int64
-                             * @description Payload bytes per second; at least one datagram of the maximum size. Default: unlimited.
-                             */
-                            bytesPerSecond?: number;
-                        };
-                        /** @description Protection against reflection and amplification attacks. Default: off. */
-                        amplification?: {
-                            /**
-                             * Format: int64
-                             * @description Maximum reply bytes for each byte received.
-                             */
-                            ratio?: number;
-                            /**
-                             * Format: int64
-                             * @description Number of exchanges after which the limit is lifted from a flow. An exchange is a client datagram that follows a reply. An attacker who spoofs an address can keep sending without seeing replies, so use this only with endpoints that validate the client's address before they send large replies, as QUIC does. Default 0: never.
-                             */
-                            provedAfterExchanges?: number;
-                        };
-                    };
-                    /** @description PROXY protocol from load balancers in front of the listener; absent means off. */
-                    proxyProtocol?: {
-                        /** @description Whether connections without a header are also accepted. Connections from untrusted sources are then accepted too, and any header that they send is forwarded as ordinary data. Default false: they are closed. */
-                        optional?: boolean;
-                        /** @description Sources that may send a PROXY header: addresses such as 10.0.0.7 and CIDRs such as 10.0.0.0/8. */
-                        trustedCIDRs?: string[];
-                        /** @description Whether other sources are served too. Their header is read and discarded, so they keep their own address, as with nginx's `set_real_ip_from`. Default false. */
-                        ignoreUntrusted?: boolean;
-                        /** @description Timeout for the complete header, counted from accept. Default 5s. */
-                        timeout?: string;
-                        /**
-                         * Format: int64
-                         * @description Maximum header size in bytes. Default 1024.
-                         */
-                        maxHeaderBytes?: number;
-                    };
-                    /** @description Client certificate authentication (mTLS) where TLS is terminated; absent means that no certificate is requested. */
-                    clientCertificate?: {
-                        /** @description Whether clients without a certificate are also served; an invalid certificate is always refused. Default false. */
-                        optional?: boolean;
-                        /** @description Trusted CAs: ConfigMaps or Secrets with the key `ca.crt`; one in another namespace needs a ReferenceGrant. */
-                        caCertificateRefs?: {
-                            /** @description Group of the referent; empty for the core group. */
-                            group?: string;
-                            /** @description Kind of the referent. */
-                            kind?: string;
-                            /** @description Name of the referent. */
-                            name?: string;
-                            /** @description Namespace of the referent; absent means that of the referring object. */
-                            namespace?: string;
-                        }[];
-                        /** @description Certificate revocation lists: ConfigMaps with the key `ca.crl`, holding PEM CRLs signed by these CAs. A CA without a CRL has revoked nothing. */
-                        crlRefs?: {
-                            /** @description Group of the referent; empty for the core group. */
-                            group?: string;
-                            /** @description Kind of the referent. */
-                            kind?: string;
-                            /** @description Name of the referent. */
-                            name?: string;
-                            /** @description Namespace of the referent; absent means that of the referring object. */
-                            namespace?: string;
-                        }[];
-                    };
-                    /** @description The TLS handshake of listeners of protocol TLS. */
-                    tls?: {
-                        /** @description Application protocols (ALPN) in mode Terminate, the preferred one first, such as `h2` or `postgresql`. A client that offers none of them is served without ALPN. Default: none. */
-                        alpnProtocols?: string[];
-                        /**
-                         * @description The protocol whose clients may ask for TLS in plaintext before their ClientHello. Default: none.
-                         * @enum {string}
-                         */
-                        startTLS?: "PostgreSQL";
-                        /** @description In mode Passthrough, clients that send something other than a ClientHello, or no whole one within the handshake timeout, take the route of this server name. Default: they are refused. */
-                        plaintextHostname?: string;
-                        /**
-                         * @description The lowest version in mode Terminate. Default: TLSv1.2.
-                         * @enum {string}
-                         */
-                        minVersion?: "TLSv1.2" | "TLSv1.3";
-                        /**
-                         * @description The highest version in mode Terminate. Default: TLSv1.3.
-                         * @enum {string}
-                         */
-                        maxVersion?: "TLSv1.2" | "TLSv1.3";
-                        /** @description The allowed cipher suites in mode Terminate, by OpenSSL's names, such as `ECDHE-RSA-AES256-GCM-SHA384` or `TLS_AES_256_GCM_SHA384`. A version of which none is listed keeps all of its own: AES-GCM and ChaCha20-Poly1305, with ECDHE. */
-                        ciphers?: string[];
-                        /** @description The allowed key exchange groups in mode Terminate. Default: `P-256`, `P-384`, `X25519` and `X25519MLKEM768`. */
-                        ecdhCurves?: string[];
-                    };
-                    /** @description Extends each targeted TCP or UDP listener to a range of ports; every target needs a `sectionName`. */
-                    portRange?: {
-                        /**
-                         * Format: int64
-                         * @description The first port, which must be the listener's `port`.
-                         */
-                        start?: number;
-                        /**
-                         * Format: int64
-                         * @description The last port. A range has at most 1000 ports, or 32768 if its route is forwarded in the kernel.
-                         */
-                        end?: number;
-                    };
-                };
-                /** @description Any other setting of a BackendTrafficPolicy. An update merges it into the stored ones. */
-                backendPolicy?: {
-                    /** @description Whether less specific policies supply the settings that this one lacks. Default true. */
-                    inherit?: boolean;
-                    /** @description Timeouts toward endpoints. */
-                    timeout?: {
-                        /** @description TCP and TLS sessions. */
-                        tcp?: {
-                            /** @description Timeout for connecting to one endpoint, including the TLS handshake with a BackendTLSPolicy. */
-                            connectTimeout?: string;
-                            /** @description For how long a connection that the last endpoint refuses is tried again, about once a second. From 1s to 1m. Default: not at all. */
-                            retryTimeout?: string;
-                            /** @description Timeout for the endpoint's first byte, counted from the first byte sent to it. Default: none. */
-                            firstByteTimeout?: string;
-                            /** @description Closes a session that has had no data in either direction for this long. Default: the listener's. */
-                            idleTimeout?: string;
-                            /** @description Closes a session whose queued data for one side has made no progress for this long. Default: off. */
-                            writeStallTimeout?: string;
-                            /** @description Once the endpoint has sent its FIN, closes the session after this long without data from the client; `0s` closes it at once. Default: `idleTimeout`. */
-                            clientFinTimeout?: string;
-                            /** @description Once the client has sent its FIN, closes the session after this long without data from the endpoint; `0s` closes it at once. Default: `idleTimeout`. */
-                            endpointFinTimeout?: string;
-                            /** @description How long sent bytes may stay unacknowledged (`TCP_USER_TIMEOUT`, RFC 5482). Default: the kernel's. */
-                            userTimeout?: string;
-                        };
-                    };
-                    /** @description TCP keepalive toward endpoints; absent means off. */
-                    tcpKeepalive?: {
-                        /**
-                         * Format: int64
-                         * @description Unanswered probes after which the connection is dropped. Default: the kernel's, 9.
-                         */
-                        probes?: number;
-                        /** @description Idle time before the first probe, in whole seconds. Default: the kernel's, 2h. */
-                        idleTime?: string;
-                        /** @description Time between probes, in whole seconds. Default: the kernel's, 75s. */
-                        interval?: string;
-                    };
-                    /** @description Lifetime of UDP flows. */
-                    udp?: {
-                        /** @description Closes a flow that has had no datagram in either direction for this long. Default 60s. */
-                        idleTimeout?: string;
-                        /**
-                         * @description Whether replies are expected.
-                         * @enum {string}
-                         */
-                        mode?: "TwoWay" | "OneWay";
-                        /**
-                         * Format: int64
-                         * @description The flow ends after this many replies (DNS: 1). Default: not limited.
-                         */
-                        expectedReplies?: number;
-                        /**
-                         * @description Whether an endpoint is selected for each flow or for each datagram.
-                         * @enum {string}
-                         */
-                        balancing?: "PerFlow" | "PerDatagram";
-                    };
-                    /** @description The load-balancing algorithm. Default: Maglev. */
-                    loadBalancer?: {
-                        /**
-                         * @description The algorithm; all of them are weighted.
-                         * @enum {string}
-                         */
-                        type?: "Maglev" | "LeastConnections" | "RoundRobin";
-                        /**
-                         * @description Whether LeastConnections counts the sessions of the accepting node or of the whole cluster. Default: Node.
-                         * @enum {string}
-                         */
-                        scope?: "Node" | "Cluster";
-                    };
-                    /** @description Session affinity. */
-                    affinity?: {
-                        /**
-                         * @description The affinity key.
-                         * @enum {string}
-                         */
-                        type?: "FiveTuple" | "ClientIP" | "QUIC";
-                        /** @description Prefix lengths and timeout of client-IP affinity; only with type ClientIP. */
-                        clientIP?: {
-                            /**
-                             * Format: int64
-                             * @description Prefix length that identifies an IPv4 client. With 0, all IPv4 clients stay on one endpoint.
-                             */
-                            ipv4PrefixLength?: number;
-                            /**
-                             * Format: int64
-                             * @description Prefix length that identifies an IPv6 client. The default, 64, is the usual allocation of one household or host.
-                             */
-                            ipv6PrefixLength?: number;
-                            /** @description How long a client keeps its endpoint after its last session has ended. Default 3h. */
-                            timeout?: string;
-                            /** @description Name of an affinity group. Routes whose policies in this namespace name the same group keep a client on one server (IP address) across their ports and protocols. Default: each listener port and protocol has its own affinity. */
-                            group?: string;
-                        };
-                        /**
-                         * @description Which affinity entries are replicated to all nodes; Always only with type ClientIP.
-                         * @enum {string}
-                         */
-                        replication?: "OnChange" | "Always";
-                        /** @description The format of the endpoints' connection IDs; only with type QUIC. */
-                        quic?: {
-                            /**
-                             * Format: int64
-                             * @description Bytes of the unencrypted QUIC-LB server ID that follows the first byte of each connection ID. With it, connections survive deliberate migration. Default: connection IDs are opaque.
-                             */
-                            serverIDLength?: number;
-                        };
-                    };
-                    /** @description Health checks of the endpoints; if absent, those of the Backend apply. */
-                    healthCheck?: {
-                        /** @description Active health checks: every node probes every endpoint. Absent means off. */
-                        active?: {
-                            /**
-                             * @description Type of the probe.
-                             * @enum {string}
-                             */
-                            type?: "TCP" | "HTTP" | "UDP" | "DNS" | "PostgreSQL" | "Redis" | "MQTT" | "SMTP" | "TLS" | "MySQL" | "GRPC" | "QUIC" | "Galera" | "NTP";
-                            /** @description Interval between probes while the endpoint's state is stable. Default 2s, or 500ms for a TCP probe that only connects. */
-                            interval?: string;
-                            /** @description Interval between probes while the endpoint's state is unknown or changing. Default: a fifth of the interval. */
-                            retryInterval?: string;
-                            /** @description Interval between probes while the endpoint is down. Default: the interval. */
-                            unhealthyInterval?: string;
-                            /**
-                             * @description The state of a new endpoint until a majority of nodes has probed it.
-                             * @enum {string}
-                             */
-                            initialState?: "Up" | "Down";
-                            /**
-                             * @description The PROXY header that probes send. Default: that of sessions, and none if the probe has another address or port.
-                             * @enum {string}
-                             */
-                            proxyProtocol?: "None" | "V1" | "V2";
-                            /** @description Timeout of a probe. Default: 2s, or the interval if that is longer. */
-                            timeout?: string;
-                            /** @description Timeout for a probe's TCP connect. If set, `timeout` starts once the probe is connected. */
-                            connectTimeout?: string;
-                            /**
-                             * Format: int64
-                             * @description Consecutive failed probes after which a node considers the endpoint down. Default 3.
-                             */
-                            unhealthyThreshold?: number;
-                            /**
-                             * Format: int64
-                             * @description Consecutive successful probes after which it is up again. Default 2.
-                             */
-                            healthyThreshold?: number;
-                            /** @description Another address or port to probe instead of the endpoint's. */
-                            overrides?: {
-                                /**
-                                 * Format: int64
-                                 * @description Port of every probe; default: the endpoint's.
-                                 */
-                                port?: number;
-                                /** @description Address of every probe; default: the endpoint's. */
-                                ip?: string;
-                            };
-                            /** @description The login of type PostgreSQL, MySQL, Galera or Redis. Default: the user `guideway` without a password. */
-                            secretRef?: {
-                                /** @description Name of a Secret of type `guideway.dev/health-check` in the same namespace, with the keys `username`, `password` and optionally `database`. */
-                                name?: string;
-                            };
-                            /**
-                             * @description The servers that pass type PostgreSQL, MySQL or Redis. Default: Primary for a single writer that no quorum elects, and otherwise Any.
-                             * @enum {string}
-                             */
-                            role?: "Any" | "Primary" | "Replica";
-                            /** @description Settings for type HTTP. */
-                            http?: {
-                                /** @description Request path, such as `/primary`. Default `/`. */
-                                path?: string;
-                                /** @description Request method. Default GET. */
-                                method?: string;
-                                /** @description The `Host` header. Default: the probed address. */
-                                hostname?: string;
-                                /** @description Status codes that count as healthy. Default: 200, unless there are `expectedStatusRanges`. */
-                                expectedStatuses?: number[];
-                                /** @description Payload that the first 64 KiB of the response body must contain. Default: none. */
-                                expectedResponse?: {
-                                    /**
-                                     * @description Encoding of the payload.
-                                     * @enum {string}
-                                     */
-                                    type?: "Text" | "Binary";
-                                    /** @description The payload, with type Text. */
-                                    text?: string;
-                                    /** @description The payload in base64, with type Binary. */
-                                    binary?: string;
-                                };
-                                /** @description Ranges of further status codes that count as healthy. */
-                                expectedStatusRanges?: {
-                                    /**
-                                     * Format: int64
-                                     * @description The lowest code.
-                                     */
-                                    min?: number;
-                                    /**
-                                     * Format: int64
-                                     * @description The highest code.
-                                     */
-                                    max?: number;
-                                }[];
-                                /** @description Conditions that the first 64 KiB of the response body must all meet. */
-                                expect?: {
-                                    /** @description Text that the response must contain. */
-                                    text?: string;
-                                    /** @description Bytes that the response must contain, in base64. */
-                                    binary?: string;
-                                    /** @description A regular expression that must match part of the response; without look-around and backreferences. */
-                                    regex?: string;
-                                    /** @description Makes a match fail the probe. */
-                                    invert?: boolean;
-                                }[];
-                                /** @description The MD5 digest of the whole response body, in hexadecimal. The response must fit into 64 KiB. Default: none. */
-                                expectedMD5?: string;
-                                /** @description Further request headers. `User-Agent` and `Accept` replace the probe's own. */
-                                headers?: {
-                                    /** @description Name of the header. */
-                                    name?: string;
-                                    /** @description Its value; either this or `secretKeyRef`. */
-                                    value?: string;
-                                    /** @description Takes the value from a Secret, without surrounding white space. */
-                                    secretKeyRef?: {
-                                        /** @description Name of the Secret. */
-                                        name?: string;
-                                        /** @description Key of the value. */
-                                        key?: string;
-                                    };
-                                }[];
-                                /** @description The request body. Default: none. */
-                                body?: {
-                                    /** @description The bytes as text. */
-                                    text?: string;
-                                    /** @description The bytes in base64. */
-                                    binary?: string;
-                                    /** @description Takes the bytes from a Secret. */
-                                    secretKeyRef?: {
-                                        /** @description Name of the Secret. */
-                                        name?: string;
-                                        /** @description Key of the value. */
-                                        key?: string;
-                                    };
-                                };
-                            };
-                            /** @description Settings for type TCP; absent means that a successful connect is enough. */
-                            tcp?: {
-                                /** @description Payload to send after connecting. Default: none. */
-                                send?: {
-                                    /**
-                                     * @description Encoding of the payload.
-                                     * @enum {string}
-                                     */
-                                    type?: "Text" | "Binary";
-                                    /** @description The payload, with type Text. */
-                                    text?: string;
-                                    /** @description The payload in base64, with type Binary. */
-                                    binary?: string;
-                                };
-                                /** @description Payload that the first 64 KiB of the response must contain. Default: none. */
-                                receive?: {
-                                    /**
-                                     * @description Encoding of the payload.
-                                     * @enum {string}
-                                     */
-                                    type?: "Text" | "Binary";
-                                    /** @description The payload, with type Text. */
-                                    text?: string;
-                                    /** @description The payload in base64, with type Binary. */
-                                    binary?: string;
-                                };
-                                /** @description A sequence of steps, in place of `send` and `receive`. */
-                                steps?: {
-                                    /** @description Closes the previous connection and opens another. Implied before a first step of another kind. */
-                                    connect?: {
-                                        /**
-                                         * Format: int64
-                                         * @description Port. Default: the probed port.
-                                         */
-                                        port?: number;
-                                        /** @description Whether to use TLS. Default: whether the check has `tls`. */
-                                        tls?: boolean;
-                                    };
-                                    /** @description Discards the response so far, and sends. Consecutive sends are written together. */
-                                    send?: {
-                                        /** @description The bytes as text. */
-                                        text?: string;
-                                        /** @description The bytes in base64. */
-                                        binary?: string;
-                                        /** @description Takes the bytes from a Secret. */
-                                        secretKeyRef?: {
-                                            /** @description Name of the Secret. */
-                                            name?: string;
-                                            /** @description Key of the value. */
-                                            key?: string;
-                                        };
-                                    };
-                                    /** @description Waits until the response matches. With `invert`, tests what has arrived, which is at least one byte. */
-                                    expect?: {
-                                        /** @description Text that the response must contain. */
-                                        text?: string;
-                                        /** @description Bytes that the response must contain, in base64. */
-                                        binary?: string;
-                                        /** @description A regular expression that must match part of the response; without look-around and backreferences. */
-                                        regex?: string;
-                                        /** @description Makes a match fail the probe. */
-                                        invert?: boolean;
-                                    };
-                                }[];
-                            };
-                            /** @description Settings for type UDP. */
-                            udp?: {
-                                /** @description Payload to send. */
-                                send?: {
-                                    /**
-                                     * @description Encoding of the payload.
-                                     * @enum {string}
-                                     */
-                                    type?: "Text" | "Binary";
-                                    /** @description The payload, with type Text. */
-                                    text?: string;
-                                    /** @description The payload in base64, with type Binary. */
-                                    binary?: string;
-                                };
-                                /** @description Payload that the reply must contain. Default: any reply passes. */
-                                receive?: {
-                                    /**
-                                     * @description Encoding of the payload.
-                                     * @enum {string}
-                                     */
-                                    type?: "Text" | "Binary";
-                                    /** @description The payload, with type Text. */
-                                    text?: string;
-                                    /** @description The payload in base64, with type Binary. */
-                                    binary?: string;
-                                };
-                            };
-                            /** @description Settings for type TLS. With another type that uses TCP, runs the probe over TLS. Without a CA, any certificate is accepted. */
-                            tls?: {
-                                /** @description Server name to send (SNI). Default: none. */
-                                hostname?: string;
-                                /** @description CA certificates in PEM. One of them must have signed the endpoint's certificate, which must match `hostname`, or without one the address. */
-                                caCertificates?: string;
-                                /** @description `System` to use the node's system trust store instead. */
-                                wellKnownCACertificates?: string;
-                                /** @description The certificate to present if the endpoint asks for one. Default: none. */
-                                clientCertificateRef?: {
-                                    /** @description Name of a Secret of type `kubernetes.io/tls` in the same namespace. */
-                                    name?: string;
-                                };
-                            };
-                            /** @description Settings for type DNS. */
-                            dns?: {
-                                /** @description The name whose SOA record is queried. Default: the root. */
-                                name?: string;
-                            };
-                            /** @description Settings for type GRPC. */
-                            grpc?: {
-                                /** @description The service to ask about. Default: the whole server. */
-                                service?: string;
-                                /** @description The `:authority` header. Default: `tls.hostname`, or else the probed address. */
-                                authority?: string;
-                            };
-                        };
-                        /** @description Passive health checks (outlier detection): each node temporarily ejects an endpoint at which its own sessions fail. Absent means off. */
-                        passive?: {
-                            /**
-                             * Format: int64
-                             * @description Consecutive failures after which the endpoint is ejected. Default 5.
-                             */
-                            consecutiveLocalOriginFailures?: number;
-                            /**
-                             * Format: int64
-                             * @description Percentage of failed attempts within an interval at which the endpoint is ejected; needs at least 20 attempts. Default: off.
-                             */
-                            failurePercentageThreshold?: number;
-                            /** @description Interval over which attempts are counted for `failurePercentageThreshold`. Default 3s. */
-                            interval?: string;
-                            /** @description Duration of the first ejection; it doubles with each ejection that follows soon after. Default 30s. */
-                            baseEjectionTime?: string;
-                            /** @description Maximum duration of an ejection. Default 300s, or `baseEjectionTime` if that is longer. */
-                            maxEjectionTime?: string;
-                            /**
-                             * Format: int64
-                             * @description Maximum percentage of a backendRef's endpoints that may be ejected at once, counting those that the cluster has marked down. Ejection also never leaves fewer than `panicThreshold`. Default 50.
-                             */
-                            maxEjectionPercent?: number;
-                            /** @description Counts only failed connects, as nginx does, and not connections that the endpoint accepts and then resets. Default false. */
-                            ignoreResets?: boolean;
-                        };
-                        /** @description HAProxy's agent check: every node polls an agent for each endpoint's state and weight. Absent means off. */
-                        agent?: {
-                            /**
-                             * Format: int64
-                             * @description Port of the agent.
-                             */
-                            port?: number;
-                            /** @description Address of the agent. Default: the endpoint's. */
-                            ip?: string;
-                            /** @description Interval between polls, and the timeout of each. Default 2s. */
-                            interval?: string;
-                            /** @description Text to send after connecting. Default: none. */
-                            send?: string;
-                        };
-                        /**
-                         * Format: int64
-                         * @description If fewer than this percentage of a backendRef's endpoints are healthy, new sessions go to all of them. Default 0: an unhealthy endpoint is never used.
-                         */
-                        panicThreshold?: number;
-                        /**
-                         * @description What happens to TCP sessions when the cluster marks their endpoint down. UDP flows always move to another endpoint.
-                         * @enum {string}
-                         */
-                        sessionsOnDown?: "Keep" | "Close";
-                        /** @description Ramps up the weight of an endpoint that recovers or is added to others; absent means full weight at once. */
-                        slowStart?: {
-                            /** @description Duration of the ramp: the endpoint starts at a quarter of its weight, and gains another quarter after each third of the window. */
-                            window?: string;
-                        };
-                    };
-                    /** @description PROXY protocol toward endpoints; absent means off. */
-                    proxyProtocol?: {
-                        /**
-                         * @description Protocol version. UDP supports only V2; with V1, datagrams have no header.
-                         * @enum {string}
-                         */
-                        version?: "V1" | "V2";
-                        /**
-                         * @description Which datagrams of a UDP flow have a header. Default: the first, which may get lost.
-                         * @enum {string}
-                         */
-                        udp?: "FirstDatagram" | "EachDatagram";
-                        /** @description Whether V2 headers include a CRC32C checksum. Default false. */
-                        checksum?: boolean;
-                    };
-                    /** @description Connection limits per endpoint; absent means unlimited. */
-                    circuitBreaker?: {
-                        /** @description Limits that apply to each endpoint separately. */
-                        perEndpoint?: {
-                            /**
-                             * Format: int64
-                             * @description Maximum number of TCP and TLS sessions to one endpoint. Default: unlimited.
-                             */
-                            maxConnections?: number;
-                        };
-                        /**
-                         * Format: int64
-                         * @description Maximum number of TCP and TLS sessions queued for one endpoint that is at its connection limit; 0 disables queueing. A session waits up to `timeout.tcp.connectTimeout`, and then tries the next endpoint. Default 1024.
-                         */
-                        maxPendingRequests?: number;
-                        /** @description Closes a connection that is still queued this long after it was accepted. Default: it waits for `connectTimeout` at each endpoint. */
-                        queueTimeout?: string;
-                        /**
-                         * @description Whether `perEndpoint.maxConnections` applies to each node or to the whole cluster. Each node has its own queue. Default: Node.
-                         * @enum {string}
-                         */
-                        scope?: "Node" | "Cluster";
-                    };
-                    /** @description Whether sessions are proxied or forwarded in the kernel. Default: defaultForwardingMode of the IPAddressPool. */
-                    forwarding?: {
-                        /**
-                         * @description The mode of new sessions; existing ones keep theirs. Default Proxy.
-                         * @enum {string}
-                         */
-                        mode?: "Proxy" | "NAT" | "DirectReturn" | "Auto";
-                        /** @description Whether endpoints see the client's address as the source, as they always do with DirectReturn. They must route their replies through the nodes; `guideway endpoint-config` prints the rule. */
-                        preserveClientAddress?: boolean;
-                    };
-                };
-                /** @description Fields that return to their defaults before the others apply. Only in a request. */
-                reset?: ("standby" | "addresses" | "allow" | "check" | "checkInterval" | "checkSecret" | "closeOnDown" | "forwarding" | "preserveClientAddress" | "quic" | "acme" | "issuer" | "singleWriter" | "weights" | "affinity" | "affinityGroup" | "idleTimeout" | "proxyProtocol" | "certificate" | "clientPolicy" | "backendPolicy")[];
-            };
-            /** @description Where it serves, and the result of a write. */
-            status?: {
-                /**
-                 * @description Whether it serves; absent after a dry run or a delete.
-                 * @enum {string}
-                 */
-                phase?: "Pending" | "Serving" | "Degraded" | "Down";
-                /** @description Its problems, or the step that it waits for. */
-                messages?: string[];
-                /** @description Where clients connect, as ADDRESS:PORT. */
-                addresses?: string[];
-                /** @description The result of a write, as a ChangeSet has it. */
-                change?: {
-                    /** @description One result per manifest, in the same order, then one per deletion. The deletion of an object that is created anew precedes it. */
-                    objects?: {
-                        /**
-                         * @description Whether the object was created, updated, deleted or left unchanged.
-                         * @enum {string}
-                         */
-                        result?: "Created" | "Configured" | "Unchanged" | "Deleted";
-                        /** @description The object after the whole change set was applied; only the type and name of a deleted one. */
-                        object?: Record<string, never>;
-                    }[];
-                    /** @description The routes and addresses that the change stops. */
-                    losses?: string[];
-                    /**
-                     * Format: int64
-                     * @description Number of the new revision; absent for a dry run, or if the configuration is unchanged.
-                     */
-                    revision?: number;
-                    /**
-                     * Format: date-time
-                     * @description When the cluster rolls the change back, unless it is confirmed.
-                     */
-                    confirmBy?: string;
-                    /** @description The spec of a RolloutReview that verifies the change; absent for a dry run. */
-                    rollout?: {
-                        /**
-                         * Format: int64
-                         * @description Raft log index of the change.
-                         */
-                        index?: number;
-                        /** @description The written objects and the affected routes, at most 15000. */
-                        objects?: {
-                            /** @description Kind of the object. */
-                            kind?: string;
-                            /** @description Namespace of the object. */
-                            namespace?: string;
-                            /** @description Name of the object. */
-                            name?: string;
-                            /** @description Whether one of its endpoints must pass a probe. */
-                            probe?: boolean;
-                            /** @description Reasons of the problems that it had before the change; they do not fail the rollout. */
-                            knownProblems?: string[];
-                        }[];
-                        /** @description Check only the configuration and the listeners, without probing endpoints or observing traffic. */
-                        skipTraffic?: boolean;
-                    };
-                };
-                /** @description The endpoints that a write removed. */
-                removedEndpoints?: string[];
-                /** @description Steps to take on the servers of a new service, or for a new health check. */
-                advice?: string[];
-                /** @description The manifests that a dry run would apply. */
-                manifests?: Record<string, never>[];
-            };
-        };
         /** @description The settings in force for one object. Its name is the object's kind in lower case, a dot and its name, such as `tcproute.db`. The kind is Gateway, ListenerSet, a route or ExposedService. */
         "dev.guideway.v1alpha1.EffectivePolicy": {
             /** @description Group and version of the object's schema. */
@@ -6867,6 +7526,8 @@ export interface components {
                 /** @description Its name: GATEWAY/LISTENER for a listener, and ADDRESS:PORT for an endpoint. */
                 name?: string;
             };
+            /** @description The name of the ExposedService that the object is a part of, in its namespace. */
+            service?: string;
             /** @description Machine-readable reason, in CamelCase. */
             reason?: string;
             /** @description The cause. */

@@ -8,7 +8,7 @@ import { ConfirmWithin } from "../parts/confirm-within";
 import { Preview } from "../parts/preview";
 import { reportWrite } from "../parts/report";
 import { EXAMPLE, changeDraft, draft, openDraft, sentDraft } from "../state/draft";
-import { EDITOR, PartlyApplied, apply, attempt, isService, openToEdit, parse } from "../state/manifests";
+import { EDITOR, PartlyApplied, apply, attempt, openToEdit, parse } from "../state/manifests";
 import { changeCount } from "../state/notices";
 import { useNamespace } from "../state/objects";
 import { useMay, useWritableKinds } from "../state/rights";
@@ -82,7 +82,7 @@ export function ApplyPage() {
     setBusy(true);
     setFault(undefined);
     try {
-      const result = await apply(parts.some(isService) ? parts : changes.map((one) => one.part), namespace, opened, { ...EDITOR, confirmWithin });
+      const result = await apply(changes.map((one) => one.part), namespace, opened, { ...EDITOR, confirmWithin });
       sentDraft(now, result.opened);
       reportWrite(`${changes.map((one) => one.part.key).join(", ")} applied`, result);
     } catch (error) {

@@ -5,7 +5,7 @@ import { submitService } from "../api/changes";
 import { ApiError, ask } from "../api/http";
 import { path, resources } from "../api/resources";
 import type { ExposedService } from "../api/types";
-import { Card, Command, Fault, PageHead } from "../parts/basics";
+import { Card, Command, Fault, Loading, PageHead } from "../parts/basics";
 import { ConfirmWithin } from "../parts/confirm-within";
 import { Preview } from "../parts/preview";
 import { reportWrite } from "../parts/report";
@@ -21,22 +21,52 @@ import {
   specOf,
 } from "../state/expose-form";
 import { useNamespace } from "../state/objects";
-import { go } from "../state/route";
+import { go, usePlace } from "../state/route";
 
 const DEBOUNCE_MS = 500;
 
-/** The field that the API has refused, and its rule. */
-function invalidField(error: unknown): { field: string; rule: string } | undefined {
-  const { field = "", message: rule = "" } = (error instanceof ApiError && error.status?.details?.causes?.[0]) || {};
-  const name = /^(?:spec|metadata)\.(\w+)$/.exec(field)?.[1];
-  return name && name in emptyForm("") ? { field: name, rule } : undefined;
+/** Whether the form shows a field. */
+function isShown(form: ExposeForm, field: string): boolean {
+  if (field === "hostnames" || field === "certificate") return form.protocol === "TLS";
+  return field === "affinityGroup" ? form.affinity !== "" : field in form;
 }
 
+/** The field that the API has refused, and its rule, if the form can show them there. */
+function invalidField(form: ExposeForm, error: unknown): { field: string; rule: string } | undefined {
+  const causes = (error instanceof ApiError && error.status?.details?.causes) || [];
+  const { field = "", message: rule = "" } = causes[0] ?? {};
+  const name = /^(?:spec|metadata)\.(\w+)$/.exec(field)?.[1];
+  return name && causes.length === 1 && isShown(form, name) ? { field: name, rule } : undefined;
+}
+
+const load = async (namespace: string, name: string, signal: AbortSignal) =>
+  formOf((await ask<ExposedService>(path(resources.exposedService, name, namespace), { signal })).body);
+
+/** With a namespace and a name after its path, it edits that service. */
 export function ExposePage() {
-  const [form, setForm] = useState(emptyForm(useNamespace() ?? "default"));
+  const [, namespace, name] = usePlace().parts;
+  const edited = useQuery({
+    queryKey: ["edited", namespace, name],
+    enabled: name !== undefined,
+    gcTime: 0,
+    staleTime: Infinity,
+    retry: false,
+    queryFn: ({ signal }) => load(namespace ?? "", name ?? "", signal),
+  });
+  if (name === undefined) return <ServiceForm key="new" />;
+  if (edited.data) return <ServiceForm key={`${namespace}/${name}`} edited={edited.data} />;
+  return edited.error ? (
+    <Fault error={edited.error} what="Failed to load the service." />
+  ) : (
+    <Loading what="the service" />
+  );
+}
+
+function ServiceForm({ edited }: { edited?: ExposeForm }) {
+  const chosenNamespace = useNamespace() ?? "default";
+  const [form, setForm] = useState(edited ?? emptyForm(chosenNamespace));
   const [settled, setSettled] = useState(form);
   const [confirmWithin, setConfirmWithin] = useState<string>();
-  const [force, setForce] = useState(false);
   useEffect(() => {
     const timer = setTimeout(() => setSettled(form), DEBOUNCE_MS);
     return () => clearTimeout(timer);
@@ -48,38 +78,38 @@ export function ExposePage() {
     enabled: isNamed,
     gcTime: 0,
     retry: false,
-    queryFn: async ({ signal }) =>
-      formOf((await ask<ExposedService>(path(resources.exposedService, name, namespace), { signal })).body),
+    queryFn: ({ signal }) => load(namespace, name, signal),
   }).data;
-  const [chosen, setChosen] = useState<ExposeForm>();
+  const [chosen, setChosen] = useState(edited);
   const loaded = chosen?.name === name && chosen.namespace === namespace ? chosen : undefined;
-  const id = ["expose", settled, loaded, force];
+  const id = ["expose", settled, loaded];
   const tried = useQuery({
     queryKey: id,
     enabled: isNamed,
     gcTime: 0,
     retry: false,
-    queryFn: ({ signal }) => previewExpose(settled, loaded, force, signal),
+    queryFn: ({ signal }) => previewExpose(settled, loaded, signal),
   });
-  const invalid = invalidField(tried.error);
+  const invalid = invalidField(settled, tried.error);
   const write = useMutation({
-    mutationFn: () => submitService(namespace, name, specOf(settled, loaded), { query: { force, confirmWithin } }),
+    mutationFn: () => submitService(namespace, name, specOf(settled, loaded), { query: { confirmWithin } }),
     onSuccess: (result) => reportWrite(`${namespace}/${name} exposed`, result),
   });
   const change = (fields: Partial<ExposeForm>) => {
     setForm({ ...form, ...fields });
-    setForce(false);
     if (write.isError) write.reset();
   };
   const ready = settled === form && tried.isSuccess && tried.data.all.some((one) => one.is !== "same");
-  const hasConflict =
-    tried.error instanceof ApiError &&
-    tried.error.status?.details?.causes?.some(({ reason }) => reason === "FieldManagerConflict");
+  const command = exposeCommand(settled, loaded);
   return (
     <>
       <PageHead
-        title="Add a service"
-        lead="Creates a Backend, a Gateway and a route in one change. To change a service, enter its name and the settings that change."
+        title={edited ? `Edit ${edited.namespace}/${edited.name}` : "Add a service"}
+        lead={
+          edited
+            ? "Settings that the form does not show stay as they are."
+            : "Creates a service in one change. To change one, enter its name and the settings that change."
+        }
       />
       <div className="grid-2">
         <Card title="Service">
@@ -108,8 +138,8 @@ export function ExposePage() {
               disabled={!ready || write.isPending}
               onClick={() =>
                 write.mutate(undefined, {
-                  onSuccess: ({ spec }) =>
-                    go(spec?.redirectToHTTPS ? ["gateways"] : ["services", namespace, name, `${spec?.protocol}Route`]),
+                  onSuccess: ({ service: { spec } }) =>
+                    go(["services", namespace, name, `${spec?.protocol ?? (spec?.hostnames ? "TLS" : "TCP")}Route`]),
                 })
               }
             >
@@ -124,15 +154,9 @@ export function ExposePage() {
             {write.error?.message !== tried.error?.message && (
               <Fault error={write.error} what="Failed to expose the service." />
             )}
-            {(hasConflict || force) && (
-              <label className="row">
-                <input type="checkbox" checked={force} onChange={(event) => setForce(event.target.checked)} />
-                Overwrite fields that were changed by other means
-              </label>
-            )}
             {tried.isSuccess && <Preview attempt={tried.data} id={id} />}
             {tried.isFetching && <span className="quiet pulse">Validating…</span>}
-            {isNamed && !invalid && <Command text={exposeCommand(settled, loaded, force)} />}
+            {isNamed && !invalid && command && <Command text={command} />}
           </div>
         </Card>
       </div>
@@ -165,8 +189,8 @@ function Fields({
       <input {...control} autoCapitalize="none" spellCheck={false} />
     ),
   ) => {
-    // An empty field shows its hint, which says whether it is required.
-    const error = invalid?.field === key && form[key] !== "" ? invalid.rule : undefined;
+    // The hint of an empty field says that it is required, unless that has a reason.
+    const error = invalid?.field === key && invalid.rule !== "is required" ? invalid.rule : undefined;
     const id = `${prefix}-${key}`;
     const control = {
       id,
@@ -240,6 +264,7 @@ function Fields({
         "Allowed clients",
         "IP addresses or CIDRs, or “any”. Default: those that the nodes’ firewalls admit.",
       )}
+      {field("deny", "Denied clients", "IP addresses or CIDRs. If a client is allowed too, the longer prefix decides.")}
       <div className="filters">
         {field(
           "check",
@@ -293,6 +318,7 @@ function Fields({
         "YAML, as in a BackendTrafficPolicy: loadBalancer: {type: LeastConnections}",
         yaml,
       )}
+      {field("backend", "Other server settings", "YAML, as in a Backend: standby: {mode: First}", yaml)}
     </div>
   );
 }

@@ -4,14 +4,16 @@ import type { Thing, TrafficStats } from "../api/types";
 import { NoServices } from "../parts/add-service";
 import { Fault, Loading, PageHead } from "../parts/basics";
 import { Troubles } from "../parts/conditions";
-import { Delete } from "../parts/delete";
-import { EditLink } from "../parts/edit-link";
+import { Delete, DeleteService } from "../parts/delete";
+import { EditLink, EditService } from "../parts/edit-link";
 import { Listing } from "../parts/listing";
 import { PolicyButtons } from "../parts/policy-buttons";
 import { Reasons, ServingBadges } from "../parts/serving";
+import { EXPOSE_LABEL } from "../state/expose-form";
 import { counted } from "../state/format";
 import { type Frontend, addressLabel, frontendsOf, protocolLabel, socketsOf } from "../state/listeners";
 import { useNamespace } from "../state/objects";
+import { useRedirects } from "../state/redirects";
 import { formatPlace } from "../state/route";
 import { useServices } from "../state/services";
 import { type Serving, combined, indexStats, listenerKey, routeKey, serving } from "../state/serving";
@@ -72,6 +74,7 @@ function stateOf({ owner, name, routes }: ListenerNode, stats: StatsIndex): Serv
 function GatewayCard({ node, stats }: { node: GatewayNode; stats: StatsIndex }) {
   const { metadata } = node.gateway;
   const of = `Gateway ${node.key}`;
+  const exposed = metadata?.labels?.[EXPOSE_LABEL];
   return (
     <section className="card" aria-label={of}>
       <header>
@@ -83,8 +86,17 @@ function GatewayCard({ node, stats }: { node: GatewayNode; stats: StatsIndex }) 
         />
         <span className="grow" />
         <PolicyButtons forms={["acl", "limits"]} within={node.gateway as Thing} />
-        <EditLink thing={node.gateway as Thing} resource={resources.gateway} />
-        <Delete resource={resources.gateway} name={metadata?.name} namespace={metadata?.namespace} />
+        {exposed && metadata?.namespace ? (
+          <>
+            <EditService name={exposed} namespace={metadata.namespace} />
+            <DeleteService name={exposed} namespace={metadata.namespace} />
+          </>
+        ) : (
+          <>
+            <EditLink thing={node.gateway as Thing} resource={resources.gateway} />
+            <Delete resource={resources.gateway} name={metadata?.name} namespace={metadata?.namespace} />
+          </>
+        )}
       </header>
       <div className="body stack tight">
         <Troubles conditions={node.conditions} of={of} />
@@ -108,6 +120,7 @@ function Listener({ frontend, stats }: { frontend: Frontend; stats: StatsIndex }
   const { listener } = frontend;
   const key = listenerKey(listener.owner, listener.name);
   const of = `Listener ${listener.name}`;
+  const redirects = useRedirects()(listener.owner, listener.name) && listener.attached === 0;
   return (
     <>
       <div className="row">
@@ -129,7 +142,8 @@ function Listener({ frontend, stats }: { frontend: Frontend; stats: StatsIndex }
         </span>
       </div>
       <Reasons stats={stats.get(key)} conditions={listener.conditions} of={of} />
-      {listener.attached === 0 && (
+      {redirects && <p className="quiet small">It answers each HTTP request with a redirect to HTTPS.</p>}
+      {listener.attached === 0 && !redirects && (
         <p className="quiet small">
           No route is attached, so each connection is closed with the reason <code>no_route</code>. Apply a{" "}
           {KIND_OF[listener.protocol] ?? "TCPRoute"} whose <code>parentRefs</code> name this{" "}

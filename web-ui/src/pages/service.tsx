@@ -5,9 +5,10 @@ import { Bans } from "../parts/bans";
 import { Badge, Empty, Fault, Loading, PageHead, Stat, Warnings } from "../parts/basics";
 import { Troubles } from "../parts/conditions";
 import { Delete, DeleteService } from "../parts/delete";
-import { EditLink } from "../parts/edit-link";
+import { EditLink, EditService } from "../parts/edit-link";
 import { PolicyButtons } from "../parts/policy-buttons";
 import { RebalanceButton, RebalancePanel, lastRebalance } from "../parts/rebalance";
+import { RedirectDetails } from "../parts/redirect";
 import { ServiceBackends } from "../parts/service-backends";
 import { ServiceClients } from "../parts/service-clients";
 import { ServiceDiagram } from "../parts/service-diagram";
@@ -21,6 +22,7 @@ import { EXPOSE_LABEL } from "../state/expose-form";
 import { count, percentile, perSecond, rate } from "../state/format";
 import { chooseNamespace, useNamespace, useObjects } from "../state/objects";
 import type { Target } from "../state/policy-targets";
+import { useRedirects } from "../state/redirects";
 import { formatPlace } from "../state/route";
 import { useServiceTraffic } from "../state/service-traffic";
 import { type Service, sessionFilterOf, useServices } from "../state/services";
@@ -36,10 +38,16 @@ const MAX_LISTENERS = 8;
 /** Without a route of `kind`, it shows any route of that name. */
 export function ServicePage({ namespace, name, kind }: { namespace: string; name: string; kind: string | undefined }) {
   const selected = useNamespace();
-  const { services, isPending, error } = useServices();
+  const { gateways, services, isPending, error } = useServices();
+  const redirects = useRedirects();
   const named = services.filter((service) => service.name === `${namespace}/${name}`);
-  const service = named.find(({ resource }) => resource.kind === kind) ?? named[0];
+  // The routes of a service with several ports may all have a port in their names.
+  const isPart = ({ route: { metadata } }: Service) =>
+    metadata?.namespace === namespace && metadata.labels?.[EXPOSE_LABEL] === name;
+  const service = named.find(({ resource }) => resource.kind === kind) ?? named[0] ?? services.find(isPart);
   if (isPending) return <Loading what="the service" />;
+  const redirect = gateways.find(({ key }) => key === `${namespace}/${name}` && redirects(key));
+  if (redirect && !service) return <RedirectDetails node={redirect} />;
   const isElsewhere = selected !== namespace && (selected !== undefined || error !== undefined);
   return (
     <>
@@ -104,7 +112,7 @@ function Details({ service, others }: { service: Service; others: Service[] }) {
     <article className="stack" aria-label={of}>
       <PageHead
         title={service.name}
-        command={`${onObject("get", resource.plural, name, namespace, "-o yaml")}\nguideway stats${within(namespace)} --route ${word(service.name)}`}
+        command={`${onObject("get", exposed ? resources.exposedService.plural : resource.plural, exposed ?? name, namespace, "-o yaml")}\nguideway stats${within(namespace)} --route ${word(service.name)}`}
       />
       <header className="row">
         <Badge>{resource.kind}</Badge>
@@ -117,11 +125,16 @@ function Details({ service, others }: { service: Service; others: Service[] }) {
           {gateways.length === 1 && (
             <PolicyButtons forms={["acl", "limits"]} within={gateways[0]?.gateway as Thing} preferred={isOwnListener} />
           )}
-          <EditLink thing={route} resource={resource} />
           {exposed && namespace ? (
-            <DeleteService name={exposed} namespace={namespace} />
+            <>
+              <EditService name={exposed} namespace={namespace} />
+              <DeleteService name={exposed} namespace={namespace} />
+            </>
           ) : (
-            <Delete resource={resource} name={name} namespace={namespace} related={rest} />
+            <>
+              <EditLink thing={route} resource={resource} />
+              <Delete resource={resource} name={name} namespace={namespace} related={rest} />
+            </>
           )}
         </div>
       </header>

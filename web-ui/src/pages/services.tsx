@@ -4,11 +4,13 @@ import { AddService, NoServices } from "../parts/add-service";
 import { Card, Fault, Loading, PageHead, Warnings } from "../parts/basics";
 import { Spark } from "../parts/chart";
 import { Listing } from "../parts/listing";
+import { Redirects } from "../parts/redirect";
 import { ServingBadges } from "../parts/serving";
 import { Table } from "../parts/table";
 import { count, percentile, perSecond } from "../state/format";
 import { addressLabel, socketsOf } from "../state/listeners";
 import { useNamespace } from "../state/objects";
+import { useRedirects } from "../state/redirects";
 import { type Service, serviceUrl, useServices } from "../state/services";
 import { indexStats, routeKey, serving } from "../state/serving";
 import { scope } from "../state/shell";
@@ -42,7 +44,9 @@ function searchText({ service: { name, resource, route, frontends, pool }, stats
 
 export function ServicesPage() {
   const namespace = useNamespace();
-  const { services, isPending, error } = useServices();
+  const { gateways, services, isPending, error } = useServices();
+  const isRedirect = useRedirects();
+  const redirects = gateways.filter(({ key }) => isRedirect(key));
   const polled = useRouteStats(namespace, false);
   // After a failed poll, no badge stays green on stale data.
   const index = indexStats(polled.error ? [] : (polled.data?.items ?? []));
@@ -67,7 +71,7 @@ export function ServicesPage() {
       <Fault error={polled.error} what="Failed to load the state of the services." />
       <Warnings texts={polled.data?.warnings ?? []} />
       {isPending && <Loading what="services" />}
-      {!isPending && !error && entries.length === 0 && <NoServices />}
+      {!isPending && !error && entries.length === 0 && redirects.length === 0 && <NoServices />}
       {!isPending && entries.length > 0 && (
         <Card flush>
           <Listing items={entries} what="services" text={searchText} main>
@@ -85,6 +89,7 @@ export function ServicesPage() {
           </Listing>
         </Card>
       )}
+      {redirects.length > 0 && <Redirects nodes={redirects} />}
     </>
   );
 }

@@ -1,18 +1,18 @@
-// Adds one endpoint to a Backend.
+// Adds one server to a Backend.
 import { useState } from "react";
 import { resources } from "../api/resources";
 import type { Backend } from "../api/types";
-import { endpoint } from "../state/expose-form";
+import { endpointsOf } from "../state/canary";
 import { useMay } from "../state/rights";
 import { EditDialog } from "./edit-dialog";
 
-export function AddServer({ backend }: { backend: Backend }) {
+export function AddServer({ backend, ports }: { backend: Backend; ports: number[] }) {
   // The Backend as it was when the dialog opened, so that a concurrent change is a conflict.
   const [opened, setOpened] = useState<Backend>();
   const [typed, setTyped] = useState("");
   const { name, namespace } = backend.metadata;
   if (!useMay("patch", resources.backend, namespace)) return null;
-  const added = endpoint(typed.trim());
+  const added = endpointsOf(typed.trim(), ports);
   const close = () => {
     setOpened(undefined);
     setTyped("");
@@ -36,24 +36,25 @@ export function AddServer({ backend }: { backend: Backend }) {
             added && {
               resource: resources.backend,
               object: opened,
-              spec: { ...opened.spec, endpoints: [...opened.spec.endpoints, added] },
+              spec: { ...opened.spec, endpoints: [...opened.spec.endpoints, ...added] },
             }
           }
           onClose={close}
         >
           <label className="field">
-            Address and port
+            {ports.length > 0 ? "Address" : "Address and port"}
             <input
               className="input"
               value={typed}
-              placeholder="e.g. 10.0.0.13:5432 or db-3=10.0.0.13:5432"
+              placeholder={ports.length > 0 ? "e.g. db-3=10.0.0.13" : "e.g. 10.0.0.13:5432 or db-3=10.0.0.13:5432"}
               onChange={(event) => setTyped(event.target.value)}
               autoCapitalize="none"
             />
           </label>
           {!added && (
             <p className="small quiet">
-              Enter an IP address or a host name, a colon, and a port. An IPv6 address goes in brackets.
+              Enter an IP address or a host name{ports.length === 0 && ", a colon, and a port"}. An IPv6 address goes in
+              brackets.
             </p>
           )}
         </EditDialog>

@@ -3,7 +3,7 @@ import { useMutation, useQuery } from "@tanstack/react-query";
 import { type ReactNode, useEffect, useState } from "react";
 import type { Resource } from "../api/resources";
 import type { Thing } from "../api/types";
-import { EDITOR, apply, attempt, parse, stored, withSpec } from "../state/manifests";
+import { EDITOR, apply, attempt, withSpec } from "../state/manifests";
 import { Fault } from "./basics";
 import { ConfirmWithin } from "./confirm-within";
 import { Dialog } from "./dialog";
@@ -17,16 +17,11 @@ export interface SpecEdit {
   /** As it was when the dialog opened, so that a concurrent change is a conflict. */
   object: Thing;
   spec: object;
-  /** An object to create in the same revision. */
-  creates?: Thing;
 }
 
-async function plan({ resource, object, spec, creates }: SpecEdit) {
+function plan({ resource, object, spec }: SpecEdit) {
   const { part, edited } = withSpec(resource, object, spec);
-  const namespace = part.namespace ?? "";
-  const created = creates ? parse(JSON.stringify(creates), namespace).parts : [];
-  for (const one of created) if (await stored(one)) throw new Error(`${one.key} exists already. Choose another name.`);
-  return [[...created, part], namespace, edited] satisfies [unknown, unknown, unknown];
+  return [[part], part.namespace ?? "", edited] satisfies [unknown, unknown, unknown];
 }
 
 interface EditDialogProps {
@@ -50,7 +45,7 @@ export function EditDialog({ title, verb, done, edit, onClose, children }: EditD
   const id = ["edit", settled];
   const planned = () => plan(JSON.parse(settled) as SpecEdit);
   const write = useMutation({
-    mutationFn: async () => apply(...(await planned()), { ...EDITOR, confirmWithin }),
+    mutationFn: () => apply(...planned(), { ...EDITOR, confirmWithin }),
     onSuccess: (result) => reportWrite(done, result),
   });
   const tried = useQuery({
@@ -58,7 +53,7 @@ export function EditDialog({ title, verb, done, edit, onClose, children }: EditD
     enabled: settled !== "null",
     gcTime: 0,
     retry: false,
-    queryFn: async ({ signal }) => attempt(...(await planned()), signal),
+    queryFn: ({ signal }) => attempt(...planned(), signal),
   });
   const footer = (
     <>

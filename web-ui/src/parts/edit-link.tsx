@@ -1,5 +1,5 @@
-// Opens an object in the YAML editor, if the user may update it.
-import type { Resource } from "../api/resources";
+// Opens an object in the YAML editor, or a service in its form, if the user may update it.
+import { type Resource, resources } from "../api/resources";
 import type { Thing } from "../api/types";
 import { useMay } from "../state/rights";
 import { formatPlace } from "../state/route";
@@ -10,6 +10,15 @@ export function EditLink({ thing, resource }: { thing: Thing; resource: Resource
   if (!may) return null;
   return (
     <a className="button quiet tiny" href={formatPlace(["apply"], { kind: resource.kind, namespace, name })}>
+      Edit
+    </a>
+  );
+}
+
+export function EditService({ name, namespace }: { name: string; namespace: string }) {
+  if (!useMay("patch", resources.exposedService, namespace)) return null;
+  return (
+    <a className="button quiet tiny" href={formatPlace(["expose", namespace, name])}>
       Edit
     </a>
   );

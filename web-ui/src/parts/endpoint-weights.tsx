@@ -2,15 +2,15 @@
 import { useState } from "react";
 import { resources } from "../api/resources";
 import type { Backend, Thing } from "../api/types";
+import { addressOf } from "../state/canary";
 import { useMay } from "../state/rights";
-import { socket } from "../state/topology";
 import { Warnings } from "./basics";
 import { EditDialog } from "./edit-dialog";
 import { Listing } from "./listing";
 
 const PAGE_SIZE = 12;
 
-export function EndpointWeights({ backend }: { backend: Backend }) {
+export function EndpointWeights({ backend, ports }: { backend: Backend; ports: number[] }) {
   const [opened, setOpened] = useState<Backend>();
   if (!useMay("patch", resources.backend, backend.metadata.namespace)) return null;
   return (
@@ -23,21 +23,19 @@ export function EndpointWeights({ backend }: { backend: Backend }) {
       >
         Endpoint weights…
       </button>
-      {opened && <WeightsForm backend={opened} onClose={() => setOpened(undefined)} />}
+      {opened && <WeightsForm backend={opened} ports={ports} onClose={() => setOpened(undefined)} />}
     </>
   );
 }
 
-function WeightsForm({ backend, onClose }: { backend: Backend; onClose: () => void }) {
+function WeightsForm({ backend, ports, onClose }: { backend: Backend; ports: number[]; onClose: () => void }) {
   const { metadata, spec } = backend;
-  const [weights, setWeights] = useState(spec.endpoints.map(({ weight = 1 }) => String(weight)));
-  const fields = spec.endpoints.map(({ ip, hostname, srv, port = 0 }, index) => ({
-    index,
-    name: srv?.name ?? socket(ip ?? hostname ?? "", port),
-  }));
-  const isValid = weights.every((weight) => /^\d+$/.test(weight));
-  const isChanged = spec.endpoints.some(({ weight = 1 }, index) => weight !== Number(weights[index]));
-  const endpoints = spec.endpoints.map((one, index) => ({ ...one, weight: Number(weights[index]) }));
+  const [weights, setWeights] = useState(
+    () => new Map(spec.endpoints.map((one) => [addressOf(one, ports), String(one.weight ?? 1)])),
+  );
+  const isValid = [...weights.values()].every((weight) => /^\d+$/.test(weight));
+  const endpoints = spec.endpoints.map((one) => ({ ...one, weight: Number(weights.get(addressOf(one, ports))) }));
+  const isChanged = spec.endpoints.some(({ weight = 1 }, index) => weight !== endpoints[index]?.weight);
   const edit =
     isValid && isChanged
       ? { resource: resources.backend, object: backend as Thing, spec: { ...spec, endpoints } }
@@ -53,17 +51,17 @@ function WeightsForm({ backend, onClose }: { backend: Backend; onClose: () => vo
       <p className="quiet">
         Endpoints share the Backend’s new sessions in proportion to their weights, in every service that uses it.
       </p>
-      <Listing items={fields} what="endpoints" text={({ name }) => name} size={PAGE_SIZE}>
+      <Listing items={[...weights.keys()]} what="endpoints" text={(name) => name} size={PAGE_SIZE}>
         {(shown) => (
           <div className="spec-fields">
-            {shown.map(({ index, name }) => (
-              <label key={index} className="field message">
+            {shown.map((name) => (
+              <label key={name} className="field message">
                 {name}
                 <input
                   className="input"
                   inputMode="numeric"
-                  value={weights[index]}
-                  onChange={(event) => setWeights(weights.with(index, event.target.value))}
+                  value={weights.get(name)}
+                  onChange={(event) => setWeights(new Map(weights).set(name, event.target.value))}
                 />
               </label>
             ))}

@@ -2,21 +2,21 @@
 import { useState } from "react";
 import { resources } from "../api/resources";
 import type { Backend } from "../api/types";
+import { addressOf } from "../state/canary";
 import { useMay } from "../state/rights";
-import { socket } from "../state/topology";
 import { EditDialog } from "./edit-dialog";
 import { Listing } from "./listing";
 
 const PAGE_SIZE = 12;
 
-export function RemoveServer({ backend }: { backend: Backend }) {
+export function RemoveServer({ backend, ports }: { backend: Backend; ports: number[] }) {
   // The Backend as it was when the dialog opened, so that a concurrent change is a conflict.
   const [opened, setOpened] = useState<Backend>();
   const { name, namespace } = backend.metadata;
   if (!useMay("patch", resources.backend, namespace)) return null;
   return (
     <>
-      {backend.spec.endpoints.length > 1 && (
+      {backend.spec.endpoints.length > Math.max(1, ports.length) && (
         <button
           type="button"
           className="button tiny"
@@ -26,16 +26,14 @@ export function RemoveServer({ backend }: { backend: Backend }) {
           Remove a server
         </button>
       )}
-      {opened && <RemovalForm backend={opened} onClose={() => setOpened(undefined)} />}
+      {opened && <RemovalForm backend={opened} ports={ports} onClose={() => setOpened(undefined)} />}
     </>
   );
 }
 
-function RemovalForm({ backend, onClose }: { backend: Backend; onClose: () => void }) {
+function RemovalForm({ backend, ports, onClose }: { backend: Backend; ports: number[]; onClose: () => void }) {
   const { metadata, spec } = backend;
-  const servers = spec.endpoints.map(
-    ({ server, ip, hostname, srv, port = 0 }) => server ?? srv?.name ?? socket(ip ?? hostname ?? "", port),
-  );
+  const servers = spec.endpoints.map((one) => one.server ?? addressOf(one, ports));
   const [chosen, setChosen] = useState<string>();
   const endpoints = spec.endpoints.filter((_, index) => servers[index] !== chosen);
   const edit =

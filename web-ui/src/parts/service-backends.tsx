@@ -2,7 +2,8 @@
 import { useState } from "react";
 import { resources } from "../api/resources";
 import type { Backend } from "../api/types";
-import { type BackendRef, refsOf, withRefs } from "../state/canary";
+import { type BackendRef, refsOf, sharedPorts, withRefs } from "../state/canary";
+import { EXPOSE_LABEL } from "../state/expose-form";
 import { share } from "../state/format";
 import { useObjects } from "../state/objects";
 import { useMay } from "../state/rights";
@@ -25,16 +26,19 @@ export function ServiceBackends({ service }: { service: Service }) {
   const namespace = service.route.metadata?.namespace ?? "";
   const [dialog, setDialog] = useState<"weights" | "canary">();
   const mayChange = useMay("patch", service.resource, namespace);
-  const mayCreate = useMay("create", resources.backend, namespace);
+  const mayAdd = useMay("patch", resources.backend, namespace);
   const all = useObjects<Backend>(resources.backend).items;
   const refs = refsOf(service.route);
   const backends = refs.map((ref) =>
     all.find(({ metadata }) => `Backend/${metadata.namespace}/${metadata.name}` === originOf(ref, namespace)),
   );
   const close = () => setDialog(undefined);
-  const actions = mayChange && (
+  // A canary joins the first Backend that takes traffic.
+  const inUse = backends.findIndex((backend, index) => backend && refs[index]?.weight !== 0);
+  const [serving, servingRef] = [backends[inUse], refs[inUse]];
+  const actions = (
     <>
-      {refs.length > 1 && (
+      {mayChange && refs.length > 1 && (
         <button
           type="button"
           className="button tiny"
@@ -44,7 +48,7 @@ export function ServiceBackends({ service }: { service: Service }) {
           Weights…
         </button>
       )}
-      {mayCreate && refs.length > 0 && !backends.some((backend) => backend?.spec.singleWriter) && (
+      {mayAdd && serving && !serving.spec.singleWriter && (
         <button type="button" className="button tiny" onClick={() => setDialog("canary")}>
           Add a canary…
         </button>
@@ -65,12 +69,8 @@ export function ServiceBackends({ service }: { service: Service }) {
         ))}
       </Table>
       {dialog === "weights" && <WeightsDialog node={service} onClose={close} />}
-      {dialog === "canary" && (
-        <CanaryDialog
-          service={service}
-          template={backends.find((backend, index) => backend && refs[index]?.weight !== 0)}
-          onClose={close}
-        />
+      {dialog === "canary" && serving && servingRef && (
+        <CanaryDialog name={service.name} backend={serving} ports={sharedPorts(serving, servingRef)} onClose={close} />
       )}
     </Card>
   );
@@ -92,6 +92,7 @@ function Row({
   const refs = refsOf(service.route);
   const total = refs.reduce((sum, { weight = 1 }) => sum + weight, 0);
   const { weight = 1, kind = "Service", name, namespace = service.route.metadata?.namespace } = ref;
+  const ports = backend ? sharedPorts(backend, ref) : [];
   const writer = backend?.status?.writer;
   return (
     <tr>
@@ -111,10 +112,12 @@ function Row({
       </td>
       <td className="wide">
         <div className="row tight end">
-          {backend && <AddServer backend={backend} />}
-          {backend && <RemoveServer backend={backend} />}
+          {backend && <AddServer backend={backend} ports={ports} />}
+          {backend && <RemoveServer backend={backend} ports={ports} />}
           {backend && writer && <SwitchoverButton backend={backend} />}
-          {backend && !writer && backend.spec.endpoints.length > 1 && <EndpointWeights backend={backend} />}
+          {backend && !writer && backend.spec.endpoints.length > 1 && (
+            <EndpointWeights backend={backend} ports={ports} />
+          )}
           {mayChange && weight === 0 && refs.length > 1 && (
             <button
               type="button"
@@ -125,10 +128,12 @@ function Row({
               Remove…
             </button>
           )}
-          <EditLink
-            thing={{ metadata: { name, ...(namespace && { namespace }) } }}
-            resource={kind === "Backend" ? resources.backend : resources.service}
-          />
+          {!backend?.metadata.labels?.[EXPOSE_LABEL] && (
+            <EditLink
+              thing={{ metadata: { name, ...(namespace && { namespace }) } }}
+              resource={kind === "Backend" ? resources.backend : resources.service}
+            />
+          )}
         </div>
         {removal && (
           <EditDialog

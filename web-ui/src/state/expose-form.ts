@@ -23,6 +23,7 @@ export interface ExposeForm {
   hostnames: string;
   addresses: string;
   allow: string;
+  deny: string;
   check: string;
   /** The path, zone or service of the check. */
   argument: string;
@@ -33,7 +34,8 @@ export interface ExposeForm {
   proxyProtocol: string;
   certificate: string;
   redirectToHTTPS: "" | "yes";
-  /** Further settings of the two policies, as YAML. */
+  /** Further settings of the parts, as YAML. */
+  backend: string;
   clientPolicy: string;
   backendPolicy: string;
 }
@@ -61,6 +63,8 @@ export const emptyForm = (namespace: string): ExposeForm => ({
   hostnames: "",
   addresses: "",
   allow: "",
+  deny: "",
+  backend: "",
   check: "",
   argument: "",
   forwarding: "",
@@ -118,6 +122,8 @@ function withRemovals(after: Settings, before: unknown): Settings {
   return Object.fromEntries([...Object.keys(old).map((field): [string, unknown] => [field, null]), ...kept]);
 }
 
+const impliesAffinity = (protocol: string | undefined, ports: unknown[] = []) => protocol === "UDP" && ports.length > 1;
+
 /** Every field that the form shows, with null for an empty one. */
 function valuesOf(form: ExposeForm): Record<string, Value> {
   const items = (text: string) => (list(text).length > 0 ? list(text) : null);
@@ -130,6 +136,7 @@ function valuesOf(form: ExposeForm): Record<string, Value> {
     hostnames: form.protocol === "TLS" ? items(form.hostnames) : null,
     addresses: items(form.addresses),
     allow: items(form.allow),
+    deny: items(form.deny),
     check: form.check ? form.check.toLowerCase() + (argument ? `:${argument}` : "") : null,
     forwarding: form.forwarding || null,
     affinity: form.affinity ? true : null,
@@ -140,20 +147,25 @@ function valuesOf(form: ExposeForm): Record<string, Value> {
     redirectToHTTPS: form.redirectToHTTPS ? true : null,
     clientPolicy: settingsOf(form.clientPolicy),
     backendPolicy: settingsOf(form.backendPolicy),
+    backend: settingsOf(form.backend),
   };
 }
 
 /** `spec` of the request: the fields that are filled in, or after loading a service those that differ from it. */
 export function specOf(form: ExposeForm, loaded = emptyForm("")): Record<string, Value> {
   const before = valuesOf(loaded);
-  const isRequired = (field: string) => ["ports", "protocol", "endpoints", "hostnames"].includes(field);
+  const isRequired = (field: string) => ["ports", "protocol", "endpoints"].includes(field);
   const changed = Object.entries(valuesOf(form)).filter(
     ([field, value]) =>
       JSON.stringify(value) !== JSON.stringify(before[field]) && (value !== null || !isRequired(field)),
   );
-  return Object.fromEntries(
+  const spec = Object.fromEntries(
     changed.map(([field, value]) => [field, isSettings(value) ? withRemovals(value, before[field]) : value]),
   );
+  // Null would stand for the default, which is on.
+  return spec.affinity === null && impliesAffinity(form.protocol, list(form.ports))
+    ? { ...spec, affinity: false }
+    : spec;
 }
 
 export function formOf({ metadata, spec = {} }: ExposedService): ExposeForm {
@@ -161,17 +173,19 @@ export function formOf({ metadata, spec = {} }: ExposedService): ExposeForm {
   return {
     name: metadata?.name ?? "",
     namespace: metadata?.namespace ?? "",
-    protocol: (spec.protocol ?? "") as ExposeForm["protocol"],
+    protocol: (spec.protocol ?? (spec.hostnames ? "TLS" : "")) as ExposeForm["protocol"],
     ports: spec.ports?.join(", ") ?? "",
     endpoints: spec.endpoints?.join("\n") ?? "",
     standby: spec.standby?.join(" ") ?? "",
     hostnames: spec.hostnames?.join(" ") ?? "",
     addresses: spec.addresses?.join(" ") ?? "",
     allow: spec.allow?.join(" ") ?? "",
-    check: CHECKS.find((name) => name.toLowerCase() === type) ?? "",
+    deny: spec.deny?.join(" ") ?? "",
+    backend: spec.backend ? stringify(spec.backend) : "",
+    check: CHECKS.find((name) => name.toLowerCase() === type.toLowerCase()) ?? "",
     argument,
     forwarding: spec.forwarding ?? "",
-    affinity: spec.affinity ? "ClientIP" : "",
+    affinity: spec.affinityGroup || (spec.affinity ?? impliesAffinity(spec.protocol, spec.ports)) ? "ClientIP" : "",
     affinityGroup: spec.affinityGroup ?? "",
     idleTimeout: spec.idleTimeout ?? "",
     proxyProtocol: spec.proxyProtocol ?? "",
@@ -195,11 +209,13 @@ const FLAGS: Record<string, string | undefined> = {
   backendPolicy: "backend-policy",
 };
 
-/** The command that sends the same request. */
-export function exposeCommand(form: ExposeForm, loaded: ExposeForm | undefined, force: boolean): string {
-  const entries = Object.entries(specOf(form, loaded)).map(([field, value]) => ({
+/** The command that sends the same request; undefined if it has no flag for a change. */
+export function exposeCommand(form: ExposeForm, loaded?: ExposeForm): string | undefined {
+  const spec = specOf(form, loaded);
+  if ("deny" in spec || "backend" in spec || spec.hostnames === null) return undefined;
+  const entries = Object.entries(spec).map(([field, value]) => ({
     flag: FLAGS[field] ?? field,
-    value,
+    value: value === false ? null : value,
   }));
   const flags = entries.flatMap(({ flag, value }) => {
     if (flag === "protocol") return value === "UDP" ? ["--udp"] : [];
@@ -214,6 +230,5 @@ export function exposeCommand(form: ExposeForm, loaded: ExposeForm | undefined, 
     `guideway expose ${word(form.name)} -n ${word(form.namespace)}`,
     ...flags,
     ...(reset.length > 0 ? [`--reset ${reset.join(",")}`] : []),
-    ...(force ? ["--force-conflicts"] : []),
   ].join(" ");
 }

@@ -23,7 +23,7 @@ describe("the Expose form", () => {
       argument: "x",
       affinityGroup: "example!",
     });
-    expect(exposeCommand(udp, undefined, false)).toBe("guideway expose db -n shop --port 53,54 --udp --check ntp");
+    expect(exposeCommand(udp)).toBe("guideway expose db -n shop --port 53,54 --udp --check ntp");
   });
 
   it("resets a loaded setting that is cleared", () => {
@@ -41,8 +41,8 @@ describe("the Expose form", () => {
     expect(specOf(loaded, loaded)).toEqual({});
     const edited: ExposeForm = { ...loaded, ports: "", standby: "b:80", affinity: "", idleTimeout: " " };
     expect(specOf(edited, loaded)).toEqual({ standby: ["b:80"], affinity: null, idleTimeout: null });
-    expect(exposeCommand(edited, loaded, true)).toBe(
-      "guideway expose db -n shop --standby b:80 --reset affinity,idle-timeout --force-conflicts",
+    expect(exposeCommand(edited, loaded)).toBe(
+      "guideway expose db -n shop --standby b:80 --reset affinity,idle-timeout",
     );
   });
 

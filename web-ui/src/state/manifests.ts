@@ -128,8 +128,6 @@ export class PartlyApplied extends Error {
 interface Written extends WriteResult {
   /** What each object has become, by the key of its part. */
   objects: Map<string, Thing>;
-  /** What the set has written or deleted. */
-  written?: Part[];
   /** Whether the edited object needs a PUT. */
   replaces?: boolean;
 }
@@ -191,10 +189,9 @@ async function applySet(parts: Part[], deleted: Part[], namespace: string, confi
   const deletions = deleted.map(({ manifest: { apiVersion, kind }, name, namespace }) => ({ apiVersion, kind, metadata: { name, namespace } }));
   const spec = { objects: parts.map((part) => part.manifest), ...(deletions.length > 0 && { deletions }), confirmWithin };
   const result = await submitChangeSet(spec, namespace, options, parts.map((part) => part.key));
-  // An ExposedService comes back as the objects that it stands for.
   const written = (result.objects ?? []).flatMap(({ object, result }) => parse(JSON.stringify(object), namespace).parts.map((part) => ({ part, isDeleted: result === "Deleted" })));
   const objects = new Map(written.filter(({ isDeleted }) => !isDeleted).map(({ part }) => [part.key, part.manifest]));
-  return { ...result, objects, written: written.map(({ part }) => part) };
+  return { ...result, objects };
 }
 
 export interface Tried {
@@ -214,14 +211,11 @@ export function compared(part: Part, was: Thing | undefined, becomes: Thing | un
   return { part, is: !becomes ? "deleted" : !was ? "new" : differs(lines) ? "changed" : "same", becomes, lines };
 }
 
-export const isService = ({ resource }: Part): boolean => resource.kind === "ExposedService";
-
 /** What would become of the parts. Fails if any of them would be refused. */
 export async function attempt(parts: Part[], namespace: string, edited: Opened | undefined, signal: AbortSignal, writer = EDITOR): Promise<Attempt> {
-  const { objects, written = [], ...result } = await write(parts, namespace, edited, writer, signal);
-  const shown = parts.some(isService) ? written : parts;
+  const { objects, ...result } = await write(parts, namespace, edited, writer, signal);
   const all: Tried[] = [];
-  for (const part of shown) all.push(compared(part, await stored(part, signal), objects.get(part.key)));
+  for (const part of parts) all.push(compared(part, await stored(part, signal), objects.get(part.key)));
   return { all, ...result };
 }
 

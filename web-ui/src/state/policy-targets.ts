@@ -57,7 +57,6 @@ export const describe = ({ kind, namespace, name, sectionName }: Target): string
   `${kind} ${namespace}/${name}${sectionName ? `/${sectionName}` : ""}`;
 
 const refOf = ({ kind, metadata }: Thing): Target => ({ kind, namespace: metadata?.namespace, name: metadata?.name });
-const nameOf = (object: Thing): string => describe(refOf(object));
 const find = (target: Target, all: Configured[]) =>
   all.find(
     ({ kind, metadata }) =>
@@ -133,13 +132,26 @@ function newPolicy(
   { kind, namespace = "", name, sectionName }: Target,
   all: Configured[],
 ): Configured {
+  const group = resourceOf(object)?.group;
+  const manifest = (metadata: object, targetRefs: Target[]) => ({
+    apiVersion: apiVersion(resource),
+    kind: resource.kind,
+    metadata: { ...metadata, namespace },
+    spec: { targetRefs: targetRefs.map((ref) => ({ group, ...ref })) },
+  });
+  const isFree = (wanted: string) => !find({ kind: resource.kind, namespace, name: wanted }, all);
+  const serviceOf = ({ metadata }: Thing) => metadata?.labels?.[EXPOSE_LABEL];
+  const service = serviceOf(object);
+  // With the service's name and label, and for all its routes, the policy is a part, and so its settings go into the service.
+  if (service && !sectionName && isFree(service)) {
+    const parts = all.filter(
+      (one) => one.kind === kind && one.metadata?.namespace === namespace && serviceOf(one) === service,
+    );
+    const refs = parts.map(({ metadata }) => ({ kind, name: metadata?.name }));
+    return manifest({ name: service, labels: { [EXPOSE_LABEL]: service } }, refs);
+  }
   const base = sectionName ? `${name}-${sectionName}` : `${name}`;
   let unused = base;
-  for (let suffix = 2; find({ kind: resource.kind, namespace, name: unused }, all); suffix += 1)
-    unused = `${base}-${suffix}`;
-  // With the label, `guideway expose` accepts the policy, and it is deleted with its service.
-  const service = object.metadata?.labels?.[EXPOSE_LABEL];
-  const metadata = { name: unused, namespace, ...(service && { labels: { [EXPOSE_LABEL]: service } }) };
-  const ref = { group: resourceOf(object)?.group, kind, name, sectionName };
-  return { apiVersion: apiVersion(resource), kind: resource.kind, metadata, spec: { targetRefs: [ref] } };
+  for (let suffix = 2; !isFree(unused); suffix += 1) unused = `${base}-${suffix}`;
+  return manifest({ name: unused }, [{ kind, name, sectionName }]);
 }

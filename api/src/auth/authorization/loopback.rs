@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use guideway_resources::parts::NO_LOOPBACK;
 use guideway_resources::{Kind, Object};
 use guideway_state::command::Part;
 use guideway_state::rbac::{Attributes, ResourceAttributes, authorize};
 use guideway_state::{Command, State};
-use guideway_status::loopback::{NO_LOOPBACK, name_of, restricted_names};
+use guideway_status::loopback::{name_of, restricted_names};
 
 use crate::http::status::Status;
 use crate::request::target::Target;

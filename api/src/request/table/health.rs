@@ -1,8 +1,10 @@
 //! The columns that say whether traffic flows through a Gateway, route or Backend.
 
 use std::fmt;
+use std::sync::Arc;
 
 use guideway_resources::ObjectKey;
+use guideway_state::State;
 use guideway_state::state::Applied;
 use guideway_status::condition::HEALTHY;
 use serde_json::{Value, json};
@@ -30,6 +32,11 @@ impl fmt::Debug for Current {
 impl Current {
     pub(crate) fn of(states: watch::Receiver<Applied>) -> Current {
         Current(Some(states))
+    }
+
+    /// `None` outside a request.
+    pub(crate) fn state(&self) -> Option<Arc<State>> {
+        Some(Arc::clone(&self.0.as_ref()?.borrow().state))
     }
 
     /// Calls `cells` with the count of the object's endpoints in it.

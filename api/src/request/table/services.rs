@@ -8,7 +8,14 @@ use super::kinds::{NAME, column};
 
 pub(super) static EXPOSED_SERVICE: &[Column] = &[
     NAME,
-    column("Protocol", "TCP, UDP or TLS.", |object| text(object, "/spec/protocol")),
+    column("Protocol", "TCP, UDP or TLS.", |object| {
+        let spec = &object["spec"];
+        let usual = if spec.get("hostnames").is_some() { "TLS" } else { "TCP" };
+        match spec["redirectToHTTPS"] == true {
+            true => Value::from(""),
+            false => Value::from(spec["protocol"].as_str().unwrap_or(usual)),
+        }
+    }),
     column("Addresses", "Where clients connect.", |object| {
         short_list(items(object, "/status/addresses").map(plain))
     }),
@@ -16,6 +23,24 @@ pub(super) static EXPOSED_SERVICE: &[Column] = &[
         short_list(items(object, "/spec/endpoints").map(plain))
     }),
     column("Phase", "Whether it serves.", |object| text(object, "/status/phase")),
+    column("Hostnames", "The server names that it takes.", |object| {
+        short_list(items(object, "/spec/hostnames").map(plain))
+    }),
+    column("Standby", "The servers that take over if no other answers.", |object| {
+        short_list(items(object, "/spec/standby").map(plain))
+    }),
+    column(
+        "Healthy",
+        "Servers that pass their health check, out of all servers.",
+        |object| {
+            let servers = || items(object, "/status/servers");
+            let healthy = servers().filter(|server| server["health"] == "Up").count();
+            match object["spec"]["redirectToHTTPS"] == true {
+                true => Value::from(""),
+                false => Value::from(format!("{healthy}/{}", servers().count())),
+            }
+        },
+    ),
 ];
 
 pub(super) static SERVER: &[Column] = &[
@@ -45,4 +70,9 @@ pub(super) static PROBLEM: &[Column] = &[
         since(object, "/since", "<unknown>")
     }),
     column("Cause", "The cause.", |object| text(object, "/cause")),
+    column(
+        "Service",
+        "The ExposedService that the object is a part of.",
+        |object| text(object, "/service"),
+    ),
 ];

@@ -7,6 +7,8 @@ use guideway_state::State;
 use guideway_state::history::{Action, ObjectChange, Revision};
 use guideway_state::rbac::{Attributes, ResourceAttributes, User, authorize, held};
 
+use crate::rest::services::as_service;
+
 /// Filters one state's history for one user.
 pub(crate) struct Visibility<'a> {
     state: &'a State,
@@ -46,9 +48,18 @@ impl<'a> Visibility<'a> {
     /// The visible changes of a revision.
     pub(crate) fn changes(&mut self, revision: &'a Revision) -> Vec<&'a ObjectChange> {
         let changes = revision.changes.iter();
-        changes
-            .filter(|change| self.allows(revision.number, &change.key))
-            .collect()
+        changes.filter(|change| self.shows(revision.number, change)).collect()
+    }
+
+    /// A service has the permissions of the parts that it had before the change, and that it has now.
+    fn shows(&mut self, number: u64, change: &'a ObjectChange) -> bool {
+        let key = &change.key;
+        if key.kind != Kind::ExposedService {
+            return self.allows(number, key.kind, key);
+        }
+        let versions = change.before.iter().chain(self.state.get(key)).filter_map(as_service);
+        let kinds = Vec::from_iter(versions.flat_map(|service| guideway_expose::part_kinds(&service.spec)));
+        self.allows(number, Kind::Gateway, key) && kinds.into_iter().all(|kind| self.allows(number, kind, key))
     }
 
     /// Number of the newest revision with a visible change.
@@ -62,8 +73,9 @@ impl<'a> Visibility<'a> {
         None
     }
 
-    fn allows(&mut self, number: u64, key: &'a ObjectKey) -> bool {
-        let mut namespace = match key.kind {
+    /// Whether the user may get the object of this kind with the namespace and the name of `key`.
+    fn allows(&mut self, number: u64, kind: Kind, key: &'a ObjectKey) -> bool {
+        let mut namespace = match kind {
             Kind::Namespace => key.name.as_str(),
             _ => key.namespace.as_str(),
         };
@@ -71,7 +83,7 @@ impl<'a> Visibility<'a> {
         if self.deleted.get(namespace).is_some_and(|deleted| number <= *deleted) {
             namespace = "";
         }
-        let (state, user, info) = (self.state, self.user, key.kind.info());
+        let (state, user, info) = (self.state, self.user, kind.info());
         let may_get = |name: &str| {
             let on = ResourceAttributes {
                 group: info.group,
@@ -82,7 +94,7 @@ impl<'a> Visibility<'a> {
             };
             authorize(state, user, &Attributes::resource("get", on)).allowed
         };
-        let access = self.access.entry((key.kind, namespace)).or_insert_with(|| {
+        let access = self.access.entry((kind, namespace)).or_insert_with(|| {
             let grants = held(state, user, namespace);
             let has_names = grants
                 .iter()

@@ -13,16 +13,15 @@ use guideway_state::history::{Action, ObjectChange, is_generated, is_recorded, o
 use guideway_state::{Command, State};
 use uuid::Uuid;
 
-use super::target_of;
 use crate::auth::authorization;
 use crate::catalog::Verb;
 use crate::http::status::Status;
 use crate::request::target::Target;
 use crate::resources::revisions::visibility::Visibility;
-use crate::resources::revisions::{decrypted_if_possible, difference};
+use crate::resources::revisions::{decrypted_if_possible, difference, without_parts};
 use crate::resources::types::revision::RollbackStatus;
 
-/// Objects in one rollback; a larger one is refused with 422. Every node applies them while other writes wait.
+/// Objects in one rollback, in which the parts of a service count in its place; a larger one is refused with 422. Every node applies them while other writes wait.
 const MAX_OBJECTS: usize = 15_000;
 
 /// The revision numbers in a Rollback's `spec`.
@@ -99,6 +98,7 @@ pub(super) fn plan(
         },
     };
     let wanted = plan.undone(state, &mut visibility, request.only)?;
+    let services = wanted.keys().filter(|key| key.kind == Kind::ExposedService).count();
     for (key, original) in &wanted {
         let original = original.map(|object| decrypted(object, sealer));
         let original = original.transpose().map_err(invalid)?;
@@ -115,12 +115,13 @@ pub(super) fn plan(
         } else {
             plan.restore(key, current.as_ref(), original);
         }
-        if plan.status.changes.len() > MAX_OBJECTS {
+        if plan.status.changes.len() > MAX_OBJECTS + services {
             return Err(invalid(format!(
                 "the rollback would change more than {MAX_OBJECTS} objects; roll back to a later revision first"
             )));
         }
     }
+    without_parts(&mut plan.status.changes);
     Ok(plan)
 }
 
@@ -137,12 +138,12 @@ impl Plan {
         for revision in state.history().after(self.status.to_revision) {
             if only.is_some_and(|only| revision.number > only) {
                 for change in changes.extract_if(.., |change: &mut &ObjectChange| {
-                    revision.position_of(&change.key).is_some()
+                    revision.position_of(&change.key).is_some() || revision.position_of(&change.subject()).is_some()
                 }) {
-                    self.skip(
-                        &change.key,
-                        &format!("revision {} has changed it since", revision.number),
-                    );
+                    if change.part_of.is_none() {
+                        let reason = format!("revision {} has changed it since", revision.number);
+                        self.skip(&change.key, &reason);
+                    }
                 }
                 continue;
             }
@@ -197,7 +198,7 @@ fn access_refusal(state: &State, rollback: &Target, object: &Object) -> Option<S
     if !grants_access || Action::between(current, Some(object)).is_none() {
         return None;
     }
-    let target = target_of(rollback, &key);
+    let target = rollback.of(&key);
     let (verb, name) = if current.is_some() {
         (Verb::Update, target.name())
     } else {

@@ -93,6 +93,7 @@ pub(crate) fn fields_of(resource: &Resource) -> &'static [Field] {
             | Kind::AcmeCertificate
             | Kind::Ban
             | Kind::Rebalance
+            | Kind::ExposedService
             | Kind::ApiToken
             | Kind::OidcProvider
             | Kind::IpAddressPool

@@ -7,12 +7,13 @@ use guideway_resources::Object;
 use guideway_state::state::{Change, ChangeKind, ChangesExpired};
 use serde_json::{Value, json};
 
+use super::statuses::Statuses;
 use crate::catalog::api_version;
 use crate::catalog::selector::Selector;
 use crate::http::status::Status;
 use crate::ports::Cluster;
 use crate::request::target::Target;
-use crate::rest::secrets;
+use crate::rest::{secrets, services};
 
 /// Bookmark annotation that ends the initial events of `sendInitialEvents`.
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
@@ -22,11 +23,13 @@ const WARNINGS: &str = "guideway.dev/warnings";
 
 /// Writes events of one resource in one served version and form.
 pub(crate) struct Encoder {
-    target: Target,
+    pub(super) target: Target,
     /// Whether the columns of a table have been sent.
     columns_sent: bool,
     /// Decrypts Secrets. `None` for computed kinds.
     cluster: Option<Arc<dyn Cluster>>,
+    /// Only for ExposedServices.
+    pub(super) statuses: Option<Statuses>,
 }
 
 impl Encoder {
@@ -35,6 +38,7 @@ impl Encoder {
             target: target.clone(),
             columns_sent: false,
             cluster: None,
+            statuses: None,
         }
     }
 
@@ -100,12 +104,20 @@ impl Encoder {
         lines
     }
 
-    fn object(&mut self, event: &str, object: &Object, lines: &mut Vec<u8>) {
+    /// Encodes an event for a stored object.
+    pub(super) fn object(&mut self, event: &str, object: &Object, lines: &mut Vec<u8>) {
         let plaintext = match &self.cluster {
             Some(cluster) => secrets::decrypted(cluster.sealer(), object),
             None => Ok(Cow::Borrowed(object)),
         };
-        match plaintext.map(|object| object.encode(self.target.version)) {
+        let mut encoded = plaintext.map(|object| object.encode(self.target.version));
+        if let (Some(statuses), Some(state)) = (&mut self.statuses, self.target.current.state()) {
+            encoded = services::check_readable(&state, &self.target, object).and(encoded);
+            if let Ok(service) = &mut encoded {
+                service["status"] = statuses.record(&state, event, object);
+            }
+        }
+        match encoded {
             Ok(object) => self.line(event, object, lines),
             // Skipping the event would make the object look unchanged.
             Err(status) => self.error(&status, lines),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use guideway_maglev::TableSize;
 use guideway_plan::plan::{Entry, ListenerService, OpaqueListener};
-use guideway_resources::{Kind, ObjectKey};
+use guideway_resources::{Kind, ObjectKey, parts};
 use guideway_state::plan::compile_with;
 use serde_json::{Value, json};
 
@@ -57,6 +57,10 @@ impl Cluster {
         created.expect(201);
     }
 
+    pub(super) fn state(&self) -> std::sync::Arc<guideway_state::State> {
+        self.server.cluster.state()
+    }
+
     pub(super) fn latest_revision(&self) -> u64 {
         self.server.cluster.state().history().latest()
     }
@@ -70,8 +74,8 @@ impl Cluster {
     /// The manifests of the objects that operations write, without the fields that the server maintains.
     pub(super) fn objects(&self) -> BTreeMap<ObjectKey, Value> {
         let state = self.server.cluster.state();
-        let others = [Kind::ClientTrafficPolicy, Kind::RoleBinding, Kind::Drain, Kind::Ban];
-        let kinds = guideway_expose::KINDS.into_iter().chain(others);
+        let others = [Kind::ExposedService, Kind::RoleBinding, Kind::Drain, Kind::Ban];
+        let kinds = parts::KINDS.into_iter().chain(others);
         let objects = kinds.flat_map(|kind| state.list(kind, None, None)).map(|object| {
             let mut manifest = object.encode(object.kind().info().version);
             manifest.as_object_mut().expect("an object").remove("status");

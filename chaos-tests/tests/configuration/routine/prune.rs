@@ -38,7 +38,7 @@ fn prune_deletes_only_what_the_files_lack() {
             "guideway export {flags} | sed -n 's/^kind: //p' | uniq | xargs"
         ))
     };
-    let listed = "Service Gateway TCPRoute Backend BackendTrafficPolicy";
+    let listed = "Service ExposedService";
     assert_eq!(kinds("").trim(), format!("Namespace IPAddressPool {listed}"));
     assert_eq!(
         kinds("--secrets").trim(),
@@ -60,18 +60,18 @@ fn prune_deletes_only_what_the_files_lack() {
     );
 
     assert_prune_needs_input_and_scope(&shell);
-    shell.run("sed -i '/^  healthCheck:/,+1d' git/services/db.yaml");
+    shell.run("sed -i '/^  idleTimeout:/d' git/services/db.yaml");
     let exit_code = || shell.run("guideway diff -f git --prune --all --exit-code &>/dev/null && echo 0 || echo $?");
     assert_eq!(exit_code().trim(), "8");
     let diff = shell.run("guideway diff -f git --prune --all");
     assert!(
-        ["--- Gateway default/old", "-  healthCheck:"]
+        ["--- ExposedService default/old", "-  idleTimeout:"]
             .iter()
             .all(|line| diff.contains(line)),
         "{diff}"
     );
     let applied = shell.run("guideway apply -f git --prune --all --wait");
-    assert_eq!(applied.matches(" deleted").count(), 6, "{applied}");
+    assert_eq!(applied.matches(" deleted").count(), 4, "{applied}");
     assert_eq!(exit_code().trim(), "0");
     assert_eq!(
         shell.run("guideway export -n default"),
@@ -115,14 +115,14 @@ fn export_and_expose_take_turns() {
     assert_eq!(routes().trim(), format!("tcproute/db tcproute/db-{three}"));
     for host in [2, 3] {
         shell.run(&format!(
-            "guideway export | sed 's/ip: .*/ip: 10.0.0.{host}/' >db.yaml; guideway apply -f db.yaml"
+            "guideway export | sed 's/10.0.0.[12]/10.0.0.{host}/' >db.yaml; guideway apply -f db.yaml"
         ));
     }
     let before = shell.run("guideway export");
     shell.run("guideway expose db --to 10.0.0.4 --no-wait");
     assert_eq!(shell.run("guideway export"), before.replace("10.0.0.3", "10.0.0.4"));
     assert!(
-        before.contains("group: db") && before.contains("idleTimeout: 2h"),
+        before.contains("10.0.0.3") && before.contains("affinity: true") && before.contains("idleTimeout: 2h"),
         "{before}"
     );
 }

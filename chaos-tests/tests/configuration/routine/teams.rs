@@ -39,7 +39,7 @@ fn each_role_exports_and_prunes_what_belongs_to_it() {
         sign_in(&shell, role, &format!("--role {role}"));
         assert_eq!(
             kinds(&format!("--kubeconfig {role}.kubeconfig"), ""),
-            "Backend ConfigMap ExposurePolicy Gateway Namespace ResourceQuota TCPRoute"
+            "ConfigMap ExposedService ExposurePolicy Namespace ResourceQuota"
         );
     }
     sign_in(&shell, "team", "");

@@ -51,7 +51,8 @@ pub(crate) fn exposed_service_gets_and_renews_its_certificate(cluster: &Cluster)
         ["secret/acme-account-default", "secret/db-tls", "secret/eab"]
     );
     let again = cli.must(&expose).err;
-    assert_eq!(again.matches(" unchanged").count(), 4, "{again}");
+    let results = Vec::from_iter(again.lines().filter(|line| line.ends_with(" unchanged")));
+    assert_eq!(results, ["exposedservice/db unchanged"], "{again}");
 
     // Now a listener has the port, and admits neither the CA's address nor a client without a certificate.
     let clients = Certificate::make(cluster.directory(), "clients");

@@ -50,6 +50,16 @@ pub(super) const ACME_ISSUER: &[Row] = &[
 
 pub(super) const ACME_CERTIFICATE: &[Row] = &[applies("", "dnsNames secretName issuerName renewAt")];
 
+pub(super) const EXPOSED_SERVICE: &[Row] = &[
+    applies("", "ports protocol addresses allow deny redirectToHTTPS"),
+    applies("", "hostnames certificate acme issuer quic"),
+    applies("", "endpoints weights standby singleWriter"),
+    applies("", "check checkInterval checkSecret closeOnDown"),
+    applies("", "forwarding preserveClientAddress proxyProtocol"),
+    applies("", "affinity affinityGroup idleTimeout"),
+    applies("", "clientPolicy backendPolicy backend backendTLS"),
+];
+
 pub(super) const REBALANCE: &[Row] = &[
     applies("targetRef", "kind name"),
     applies("pace", "sessionsPerSecond"),

@@ -5,6 +5,7 @@ use serde_json::{Map, Value, json};
 use super::{Effect, Group, METADATA, entries, groups, join};
 use crate::inheritance::setting_names;
 use crate::kind::Kind;
+use crate::resource::ExposedServiceSpec;
 use crate::schema;
 
 const INTRODUCTION: &str = "\
@@ -65,7 +66,16 @@ pub(super) fn fields(kind: Kind) -> Vec<Field> {
         }
     }
     let mut found = Vec::new();
-    walk(&schema::inlined(kind), "", &mut found);
+    let mut schema = schema::inlined(kind);
+    if kind == Kind::ExposedService {
+        // The kinds of the parts list the fields inside these.
+        for name in ExposedServiceSpec::EMBEDDED {
+            if let Some(embedded) = schema["properties"]["spec"]["properties"][name].as_object_mut() {
+                embedded.shift_remove("properties");
+            }
+        }
+    }
+    walk(&schema, "", &mut found);
     found
 }
 

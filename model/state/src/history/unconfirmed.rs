@@ -9,7 +9,7 @@ use guideway_resources::object::ObjectKey;
 use imbl::{OrdMap, Vector};
 use serde::{Deserialize, Serialize};
 
-use super::Revision;
+use super::{ObjectChange, Revision};
 
 /// Where clients reach a route.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -130,12 +130,15 @@ impl Unconfirmed {
     /// Takes the objects of a later revision out of the pending ones, so that a deadline never undoes a later write.
     pub(crate) fn supersede(&mut self, later: &Revision) {
         for (number, mut pending) in self.pending.clone() {
-            let is_replaced = |key: &ObjectKey| later.position_of(key).is_some();
-            if !pending.revision.changes.iter().any(|change| is_replaced(&change.key)) {
+            // Restoring some parts of a service would make them differ from it.
+            let is_replaced = |change: &ObjectChange| {
+                later.position_of(&change.key).is_some() || later.position_of(&change.subject()).is_some()
+            };
+            if !pending.revision.changes.iter().any(is_replaced) {
                 continue;
             }
             let changes = &mut Arc::make_mut(&mut pending.revision).changes;
-            changes.retain(|change| !is_replaced(&change.key));
+            changes.retain(|change| !is_replaced(change));
             if changes.is_empty() {
                 self.pending.remove(&number);
             } else {

@@ -30,6 +30,7 @@ pub fn routes_using(state: &State, object: &Object) -> BTreeSet<ObjectKey> {
                 .flat_map(|user| targets(user).into_iter().chain([user.key()]))
                 .collect()
         }
+        Kind::ExposedService => vec![Name::of_key(&key).key(Kind::Gateway)],
         Kind::ResourceQuota | Kind::IpAddressPool | Kind::KubernetesSource => {
             let namespace = Some(key.namespace.as_str()).filter(|name| !name.is_empty());
             return routes(state, namespace).map(Object::key).collect();

@@ -70,12 +70,16 @@ impl ChangeEffect {
         let is_new = |problem: &&Problem| problem.is_down || old.iter().all(|known| known.reason != problem.reason);
         if let Some(problem) = new.iter().find(is_new) {
             let extent = if is_down { "" } else { " some clients" };
-            self.losses
-                .push(format!("{route} stops serving{extent}: {}", problem.explanation));
+            self.losses.push(format!(
+                "{} stops serving{extent}: {}",
+                before.subject_of(route),
+                problem.explanation
+            ));
         }
         if !is_down && keeps_only_down_endpoints(before, after, route) {
             self.losses.push(format!(
-                "{route} stops serving: every endpoint that keeps a weight fails its health check"
+                "{} stops serving: every endpoint that keeps a weight fails its health check",
+                before.subject_of(route)
             ));
         }
         if !is_down || is_unmirrored(after, route) {
@@ -92,8 +96,11 @@ impl ChangeEffect {
             if lost.is_empty() {
                 return;
             }
-            self.losses
-                .push(format!("{route} stops serving {}", enumerate(&lost, ", ")));
+            self.losses.push(format!(
+                "{} stops serving {}",
+                before.subject_of(route),
+                enumerate(&lost, ", ")
+            ));
         }
         // Correcting a mistyped port removes a frontend too, but the route's traffic was that of the original.
         let reported = |state| {

@@ -22,6 +22,11 @@ pub(super) fn between(before: &State, after: &State, routes: &BTreeSet<ObjectKey
         for (subject, settings) in settings_of(after, key) {
             for (name, sources) in settings {
                 for loser in sources.overridden {
+                    // The policy of a service repeats the health check of its Backend.
+                    let winner = sources.in_force.as_ref().map(|key| after.subject_of(key));
+                    if winner.is_some_and(|key| key.kind == Kind::ExposedService && key == after.subject_of(&loser)) {
+                        continue;
+                    }
                     let known = known.get_or_insert_with(|| settings_of(before, key)).get(&subject);
                     let known = known.and_then(|settings| settings.get(name));
                     if !known.is_some_and(|known| known.overridden.contains(&loser))

@@ -327,6 +327,7 @@ impl State {
             Command::ExpireSwitchover { backend, seen } => {
                 self.expire_switchover(batch, &backend, &seen).map(|()| Effect::Nothing)
             }
+            Command::StoreServices(services) => self.store_services(batch, services).map(|()| Effect::Nothing),
             Command::SetTimeBack { to } => {
                 self.set_time_back(batch, to);
                 Ok(Effect::Nothing)
@@ -412,7 +413,7 @@ impl State {
     }
 
     pub(super) fn insert_new(&mut self, batch: &mut Batch, mut object: Object, uid: Uid) {
-        object = self.at_level(object);
+        object = self.with_current_owner(self.at_level(object));
         let created = Timestamp::from(self.time);
         let meta = object.meta_mut();
         meta.uid = uid;
@@ -446,7 +447,7 @@ impl State {
                 self.admit_addresses(&object, Some(stored))?;
                 self.admit_exposure(&object, Some(stored))?;
                 self.admit_usage(&object, Some(stored))?;
-                subresources::with_main(stored, labelled(self.at_level(object)))
+                subresources::with_main(stored, labelled(self.with_current_owner(self.at_level(object))))
             }
             Part::Status => keep_owned_status(self, stored, subresources::with_status(stored, &object)),
         };

@@ -47,6 +47,11 @@ impl Batch {
         self.before.get(key)?.as_ref()
     }
 
+    /// Whether an object was created, modified or deleted.
+    pub(super) fn has_touched(&self, key: &ObjectKey) -> bool {
+        self.before.contains_key(key)
+    }
+
     /// Merges the already reconciled batch of another command in the same proposal.
     pub(super) fn absorb(&mut self, mut other: Batch) {
         for key in other.order {

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use guideway_resources::level;
 use guideway_resources::object::{Object, ObjectKey};
+use guideway_resources::{level, parts};
 
 use super::batch::Batch;
 use super::changes::json_bytes;
@@ -31,6 +31,7 @@ impl State {
                 key: key.clone(),
                 before: before.cloned().map(subresources::with_fresh_status),
                 addresses: self.addresses_to_remember(before, after),
+                part_of: self.changed_service(batch, before, after),
             })
         });
         let changes: Vec<ObjectChange> = changes.collect();
@@ -56,6 +57,17 @@ impl State {
             revision.bytes = json_bytes(&revision);
         }
         self.history.push(Arc::new(revision));
+    }
+
+    /// The name of the service that owns both versions of an object, if the batch has changed that service too.
+    fn changed_service(&self, batch: &Batch, before: Option<&Object>, after: Option<&Object>) -> Option<String> {
+        let mut owners = before.into_iter().chain(after).map(parts::owner);
+        let service = owners.next()??;
+        if !owners.all(|owner| owner.as_ref() == Some(&service)) || !batch.has_touched(&service) {
+            return None;
+        }
+        Action::between(batch.original(&service), self.get(&service))?;
+        Some(service.name)
     }
 
     /// Whether a batch has deleted a Ban together with one of its Gateways. Undoing that must not let the banned clients in.

@@ -53,18 +53,30 @@ impl State {
                 Ok(())
             }
             Command::Authored { command, .. } | Command::Provisional { command, .. } => self.check_level(command),
-            Command::Together(commands) => commands.iter().enumerate().try_for_each(|(place, command)| {
-                self.check_level(command).map_err(|refusal| Refusal::Together {
-                    place,
-                    refusal: Box::new(refusal),
-                })
-            }),
+            Command::Together(commands) => self.check_levels(commands),
             _ if command.level() > self.level.max(level::OLDEST) => Err(Refusal::LevelTooLow {
                 needed: command.level(),
                 level: self.level,
             }),
             _ => Ok(()),
         }
+    }
+
+    /// The commands after a `Finalize` may use its level.
+    fn check_levels(&self, commands: &[Command]) -> Result<(), Refusal> {
+        let mut finalized: Option<State> = None;
+        for (place, command) in commands.iter().enumerate() {
+            let checked = finalized.as_ref().unwrap_or(self).check_level(command);
+            checked.map_err(|refusal| Refusal::Together {
+                place,
+                refusal: Box::new(refusal),
+            })?;
+            if let Command::Finalize { level } = command {
+                let level = self.level.max(*level);
+                finalized = Some(State { level, ..self.clone() });
+            }
+        }
+        Ok(())
     }
 
     /// Every member must be live on a binary that supports the level. For the lowest level that is served, a majority is enough.
@@ -128,6 +140,7 @@ impl Command {
             Command::Create { object, .. } | Command::Replace { object, .. } => {
                 fields::level_of(object).max(level::PREVIOUS)
             }
+            Command::StoreServices(_) => level::STORED_SERVICES,
             Command::Delete { key, .. } => key.kind.level().max(level::PREVIOUS),
             Command::ReportHealth { changes, .. } if changes.iter().any(says_full) => level::FULL_SERVERS,
             Command::JoinNode { .. }

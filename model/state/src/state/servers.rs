@@ -59,6 +59,14 @@ impl<'a> ServerEndpoint<'a> {
 }
 
 impl State {
+    /// The endpoints of a Backend; none for another kind.
+    pub fn backend_servers<'a>(&'a self, holder: &'a Object) -> Vec<ServerEndpoint<'a>> {
+        match holder {
+            Object::Backend(backend) => Vec::from_iter(self.of_backend(holder, backend)),
+            _ => Vec::new(),
+        }
+    }
+
     /// The endpoints of a namespace, or of all. Linear in their number.
     pub fn server_endpoints<'a>(&'a self, namespace: Option<&'a str>) -> Vec<ServerEndpoint<'a>> {
         let mut all = Vec::new();
@@ -153,9 +161,17 @@ impl State {
         self.index.routes_of_backend.iter_of(&backend).collect()
     }
 
-    /// Whether an endpoint fails the health check of a route. The replicas of an elected endpoint do so by design.
+    /// Whether an endpoint fails the health check of a route.
     pub fn is_failing(&self, route: &ObjectKey, address: SocketAddr) -> bool {
-        !self.elects_endpoint(route) && self.down_endpoints(route).contains(&address)
+        self.failing_endpoints(route).contains(&address)
+    }
+
+    /// The endpoints that fail the health check of a route. The replicas of an elected endpoint do so by design, and are left out.
+    pub fn failing_endpoints(&self, route: &ObjectKey) -> BTreeSet<SocketAddr> {
+        if self.elects_endpoint(route) {
+            return BTreeSet::new();
+        }
+        self.down_endpoints(route)
     }
 
     /// The obstacle that keeps a route from sending new sessions to an endpoint. A weight of 0 is none.

@@ -44,6 +44,7 @@ pub(super) fn with_fresh_status(mut object: Object) -> Object {
         | Object::ClusterRoleBinding(_)
         | Object::Ban(_)
         | Object::OidcProvider(_)
+        | Object::ExposedService(_)
         | Object::ApiToken(_) => {}
         Object::GatewayClass(object) => {
             Arc::make_mut(object).status = GatewayClassStatus {

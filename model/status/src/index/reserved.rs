@@ -88,6 +88,7 @@ impl PortRanges {
                 | Kind::AcmeCertificate
                 | Kind::Ban
                 | Kind::Rebalance
+                | Kind::ExposedService
         )
     }
 }

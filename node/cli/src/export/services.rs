@@ -1,10 +1,11 @@
-//! `guideway export --services`: prints an ExposedService in place of its objects, if applying it gives exactly those.
+//! Prints a service that exists only as its parts as an ExposedService too. All do so before the cluster is finalized.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use guideway_resources::{Kind, Object, ObjectKey};
-use guideway_wire::object_head::ObjectHead;
-use serde_json::{Value, json};
+use guideway_resources::name::Name;
+use guideway_resources::{Kind, Object};
+use serde_json::Value;
 
 use crate::configuration::{self, Entry};
 
@@ -28,58 +29,10 @@ pub(super) fn manifests(entries: &[Entry]) -> Vec<Value> {
 }
 
 fn short_form([namespace, name]: [&str; 2], entries: &[&Entry]) -> Option<Value> {
-    let objects = entries
-        .iter()
-        .map(|entry| configuration::decode(entry.kind, &entry.without_defaults()));
-    let objects: Vec<Object> = objects.collect::<Option<_>>()?;
-    let mut spec = guideway_expose::describe(name, &objects)?;
-    for entry in entries.iter().filter(|entry| entry.name()[1] == name) {
-        let settings = || entry.without_defaults()["spec"].take();
-        match entry.kind {
-            Kind::ClientTrafficPolicy => spec.client_policy = guideway_expose::client_settings(&settings()),
-            Kind::BackendTrafficPolicy => spec.backend_policy = guideway_expose::backend_settings(&settings()),
-            _ => {}
-        }
-    }
-    let mut spec = json!(spec);
-    let stored = normalized(&objects);
-    let is_exact = |spec: &Value| {
-        let plan = guideway_expose::plan_whole(namespace, name, spec, &[]).ok();
-        let planned = plan.and_then(|plan| plan.objects.iter().map(decode).collect::<Option<Vec<Object>>>());
-        planned.is_some_and(|planned| normalized(&planned) == stored)
-    };
-    if !is_exact(&spec) {
-        return None;
-    }
-    for field in [
-        "protocol",
-        "check",
-        "checkInterval",
-        "affinity",
-        "affinityGroup",
-        "forwarding",
-    ] {
-        let mut shorter = spec.clone();
-        if shorter.as_object_mut()?.shift_remove(field).is_some() && is_exact(&shorter) {
-            spec = shorter;
-        }
-    }
-    let metadata = json!({"name": name, "namespace": namespace});
-    Some(crate::manifest::object(
-        "guideway.dev/v1alpha1",
-        "ExposedService",
-        &metadata,
-        &spec,
-    ))
-}
-
-fn decode(manifest: &Value) -> Option<Object> {
-    let head = ObjectHead::of(manifest);
-    configuration::decode(Kind::by_name(head.group(), &head.kind)?, manifest)
-}
-
-/// The objects without the fields that the server maintains.
-fn normalized(objects: &[Object]) -> BTreeMap<ObjectKey, Value> {
-    let fields = |object: &Object| configuration::without_server_fields(object.encode(object.kind().info().version));
-    objects.iter().map(|object| (object.key(), fields(object))).collect()
+    let decode = |entry: &&Entry| configuration::decode(entry.kind, &entry.without_defaults());
+    let parts: Vec<Object> = entries.iter().map(decode).collect::<Option<_>>()?;
+    let key = Name::new(namespace, name).key(Kind::ExposedService);
+    let service = guideway_expose::collapse_unstored(&key, &Vec::from_iter(&parts)).ok()?;
+    let manifest = Object::from(Arc::new(service)).encode(key.kind.info().version);
+    Some(configuration::without_server_fields(manifest))
 }

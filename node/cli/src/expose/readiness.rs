@@ -10,7 +10,6 @@ use guideway_resources::meta::ConditionStatus;
 use guideway_resources::resource::{Backend, Gateway, WriterStatus};
 use guideway_wire::Computed;
 use guideway_wire::endpoint_health::{Health, HealthBody, HealthSpec};
-use guideway_wire::object_head::ObjectHead;
 use guideway_wire::pool::PoolBody;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -44,11 +43,6 @@ struct Probes {
     failures: Vec<String>,
 }
 
-/// `gateway/db`
-pub(super) fn reference(object: &Value) -> String {
-    ObjectHead::of(object).short_reference()
-}
-
 /// Waits until the service serves.
 pub(super) async fn serving(client: &Client, args: &ExposeArgs, written: &Written) -> Result<Serving, WaitError> {
     let began = Instant::now();
@@ -69,7 +63,7 @@ async fn poll(
     let addresses = guideway_expose::addresses(&gateway);
     let (programmed, message) = condition(&gateway.status.conditions, "Programmed");
     if programmed != ConditionStatus::True {
-        return Ok(Progress::Pending(format!("gateway/{}: {message}", args.name)));
+        return Ok(Progress::Pending(format!("exposedservice/{}: {message}", args.name)));
     }
     let mut serving = Serving {
         addresses,
@@ -82,15 +76,15 @@ async fn poll(
     }
     let backend: Backend = client.read(&path("Backend")).await?;
     let (resolved, message) = condition(&backend.status.conditions, "ResolvedRefs");
-    let unresolved = format!("backend/{}: {message}", args.name);
+    let unresolved = format!("exposedservice/{}: {message}", args.name);
     let writer = backend.status.writer.as_ref();
     if let Some(vacancy) = writer.and_then(WriterStatus::vacancy) {
         return Ok(Progress::Pending(format!(
-            "backend/{} has no writer: {vacancy}",
+            "exposedservice/{} has no writer: {vacancy}",
             args.name
         )));
     }
-    let mut pools: Vec<PoolBody> = of_route(client, args, "pools").await?;
+    let mut pools: Vec<PoolBody> = of_route(client, args, written, "pools").await?;
     pools.retain(|pool| pool.spec.route_kind == kind);
     if pools.is_empty() || pools.iter().any(|pool| pool.status.prepared_generation.is_some()) {
         return Ok(Progress::Pending(
@@ -106,7 +100,7 @@ async fn poll(
         .as_ref()
         .is_some_and(|check| check.active.is_some())
     {
-        let probes = probes(client, args, kind).await?;
+        let probes = probes(client, args, written).await?;
         if probes.passed == 0 && probes.unknown == 0 && !probes.failures.is_empty() {
             let first = probes.failures[..probes.failures.len().min(3)].join("; ");
             return Ok(Progress::Pending(format!("no endpoint is healthy: {first}")));
@@ -129,23 +123,24 @@ async fn poll(
     Ok(Progress::Done(serving))
 }
 
-/// The Pools or EndpointHealths of the routes with the service's name.
+/// The Pools or EndpointHealths of the service's first route.
 async fn of_route<T: DeserializeOwned>(
     client: &Client,
     args: &ExposeArgs,
+    written: &Written,
     plural: &str,
 ) -> Result<Vec<T>, RequestError> {
     let path = format!("{GROUP}/namespaces/{}/{plural}", args.namespace);
     read_all(
         client,
         &path,
-        Some(&format!("spec.route={}/{}", args.namespace, args.name)),
+        Some(&format!("spec.route={}/{}", args.namespace, written.route_name())),
     )
     .await
 }
 
 /// A new endpoint counts as up before its first probe, so only a probe shows that it works.
-async fn probes(client: &Client, args: &ExposeArgs, kind: &str) -> Result<Probes, RequestError> {
+async fn probes(client: &Client, args: &ExposeArgs, written: &Written) -> Result<Probes, RequestError> {
     let failure = |spec: &HealthSpec, reason: Option<&String>| {
         let hint = match &*spec.check.kind {
             "TCP" => " (check the port, and that the server is not bound to localhost only)",
@@ -154,8 +149,8 @@ async fn probes(client: &Client, args: &ExposeArgs, kind: &str) -> Result<Probes
         let reason = reason.map_or("", String::as_str);
         format!("endpoint {} fails its health check: {reason}{hint}", spec.endpoint)
     };
-    let mut healths: Vec<Computed<HealthBody>> = of_route(client, args, "endpointhealths").await?;
-    healths.retain(|health| health.body.spec.route_kind == kind);
+    let mut healths: Vec<Computed<HealthBody>> = of_route(client, args, written, "endpointhealths").await?;
+    healths.retain(|health| health.body.spec.route_kind == written.route_kind());
     let (down, up): (Vec<_>, Vec<_>) = healths
         .into_iter()
         .partition(|one| one.body.status.health == Health::Down);

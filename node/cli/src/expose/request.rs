@@ -3,7 +3,10 @@
 use guideway_client::addresses::GROUP;
 use guideway_client::change_set::Applied;
 use guideway_client::{Client, RequestError};
-use guideway_expose::{Error, Naming, Plan, Spec};
+use guideway_expose::{Error, Naming};
+use guideway_resources::object::FieldValidation;
+use guideway_resources::resource::ExposedServiceSpec;
+use guideway_resources::{Kind, Object};
 use guideway_wire::exposed_service::ServiceBody;
 use guideway_wire::object_head::ObjectHead;
 use serde_json::{Value, json};
@@ -27,6 +30,27 @@ impl Written {
             .find(|object| ObjectHead::of(object).kind == kind)
     }
 
+    /// What the write did to the service: `created`, `configured` or `unchanged`.
+    pub(super) fn result(&self) -> &'static str {
+        let mut results = self.applied.objects();
+        if results.any(|(result, part)| result == "created" && ObjectHead::of(part).kind == "Gateway") {
+            return "created";
+        }
+        let changes_part = self.applied.objects().any(|(result, _)| result != "unchanged");
+        match changes_part || self.applied.status.revision.is_some() {
+            true => "configured",
+            false => "unchanged",
+        }
+    }
+
+    /// The name of the first route.
+    pub(super) fn route_name(&self) -> String {
+        let route = self.object(self.route_kind());
+        route
+            .map(|route| ObjectHead::of(route).metadata.name)
+            .unwrap_or_default()
+    }
+
     pub(super) fn route_kind(&self) -> &'static str {
         let mut kinds = ["UDPRoute", "TLSRoute"].into_iter();
         kinds.find(|kind| self.object(kind).is_some()).unwrap_or("TCPRoute")
@@ -36,12 +60,10 @@ impl Written {
 /// The flags that are given, as `spec` of an ExposedService.
 fn spec(args: &ExposeArgs) -> Value {
     let args = args.clone();
-    let mut spec = json!(Spec {
+    let mut spec = json!(ExposedServiceSpec {
         ports: args.ports,
         protocol: args.udp.then(|| "UDP".to_owned()),
         endpoints: args.endpoints,
-        add_endpoints: args.added,
-        remove_endpoints: args.removed,
         weights: args.weights.into_iter().collect(),
         standby: args.standbys,
         single_writer: args.single_writer,
@@ -57,7 +79,7 @@ fn spec(args: &ExposeArgs) -> Value {
         close_on_down: args.close_on_down,
         forwarding: args.forwarding.map(Into::into),
         preserve_client_address: args.preserve_client_address,
-        affinity: args.affinity,
+        affinity: args.affinity.then_some(true),
         affinity_group: args.affinity_group,
         idle_timeout: args.idle_timeout,
         proxy_protocol: args.proxy_protocol,
@@ -65,8 +87,13 @@ fn spec(args: &ExposeArgs) -> Value {
         redirect_to_https: args.redirect_to_https,
         client_policy: args.client_policy.unwrap_or_default(),
         backend_policy: args.backend_policy.unwrap_or_default(),
-        reset: Vec::new(),
+        ..ExposedServiceSpec::default()
     });
+    for (directive, endpoints) in [("addEndpoints", args.added), ("removeEndpoints", args.removed)] {
+        if !endpoints.is_empty() {
+            spec[directive] = json!(endpoints);
+        }
+    }
     // The values of --reset are named after the flags, and serialize as the fields.
     if !args.reset.is_empty() {
         spec["reset"] = json!(args.reset);
@@ -104,21 +131,36 @@ pub(super) async fn send(client: &Client, args: &ExposeArgs, dry_run: bool) -> R
     })
 }
 
-/// The objects of a new service.
-pub(super) fn plan(args: &ExposeArgs) -> Result<Plan, ExposeError> {
-    guideway_expose::plan(&args.namespace, &args.name, &spec(args), &[], Naming::Flags).map_err(|error| match error {
-        Error::Invalid { field, rule } => usage(&field, &rule),
-        other => ExposeError::Rejected {
-            problem: other.to_string(),
-        },
-    })
+/// The manifests of the parts of a new service.
+pub(super) fn manifests(args: &ExposeArgs) -> Result<Vec<Value>, ExposeError> {
+    let invalid = |error: Error| {
+        ExposeError::Usage(in_flags(
+            error.into_causes().iter().map(|cause| (&cause.field, &cause.message)),
+        ))
+    };
+    let nothing = ExposedServiceSpec::default();
+    let spec = guideway_expose::patch(&args.name, &nothing, &spec(args), Naming::Flags).map_err(invalid)?;
+    let metadata = json!({"name": args.name, "namespace": args.namespace});
+    let manifest = crate::manifest::object("guideway.dev/v1alpha1", "ExposedService", &metadata, &spec);
+    let decoded = Object::decode(Kind::ExposedService, manifest, FieldValidation::Strict);
+    let Object::ExposedService(service) = decoded.map_err(Error::InvalidParts).map_err(invalid)?.object else {
+        return Ok(Vec::new());
+    };
+    let expansion = guideway_expose::expand(&service, Naming::Flags).map_err(invalid)?;
+    guideway_expose::admit(&service, None, Naming::Flags).map_err(invalid)?;
+    Ok(expansion.parts.into_iter().map(|part| part.manifest).collect())
 }
 
 fn refusal(error: RequestError) -> ExposeError {
     let message = error.message();
     match (&error, error.causes().first()) {
-        (RequestError::Refused { details, .. }, Some(cause)) if details.kind == "ExposedService" => {
-            usage(&cause.field, &cause.message)
+        (RequestError::Refused { details, .. }, Some(first)) if details.kind == "ExposedService" => {
+            let problem = in_flags(error.causes().iter().map(|cause| (&cause.field, &cause.message)));
+            // The other reasons come from the rules of the parts, or from other objects.
+            match ["FieldValueInvalid", "FieldValueRequired"].contains(&first.reason.as_str()) {
+                true => ExposeError::Usage(problem),
+                false => ExposeError::Rejected { problem },
+            }
         }
         _ if error.is_field_conflict() => ExposeError::Conflict { message },
         _ if error.is_conflict() => ExposeError::Rejected { problem: message },
@@ -126,10 +168,11 @@ fn refusal(error: RequestError) -> ExposeError {
     }
 }
 
-/// The error for an invalid field, under the name of its flag.
-fn usage(path: &str, rule: &str) -> ExposeError {
-    ExposeError::Usage(match path.strip_prefix("spec.") {
+/// One line for each invalid field and its rule, under the name of its flag.
+fn in_flags<'a>(causes: impl Iterator<Item = (&'a String, &'a String)>) -> String {
+    let lines = causes.map(|(path, rule)| match path.strip_prefix("spec.") {
         Some(field) => format!("{} {rule}", Naming::Flags.of(field)),
         None => format!("{path}: {rule}"),
-    })
+    });
+    Vec::from_iter(lines).join("\n")
 }

@@ -87,13 +87,6 @@ impl Authorization {
         })
     }
 
-    /// The list from which [`Authorization::allowing`] makes this ACL, if there is one.
-    pub fn allowed(&self) -> Option<Vec<String>> {
-        let listed = self.rules.first()?.principal.client_cidrs.iter().map(Cidr::to_string);
-        let lists = [vec![Authorization::ANY.to_owned()], listed.collect()];
-        (lists.into_iter()).find(|list| Authorization::allowing(list).as_ref() == Ok(self))
-    }
-
     /// Compiles the ACL for the data plane.
     pub fn filter(&self) -> SourceFilter {
         let networks = self.rules.iter().flat_map(|rule| {

@@ -80,6 +80,7 @@ impl State {
             | Object::ConfigMap(_)
             | Object::KubernetesSource(_)
             | Object::OidcProvider(_)
+            | Object::ExposedService(_)
             | Object::EndpointSlice(_)
             | Object::Endpoints(_)
             | Object::ExposurePolicy(_)

@@ -100,7 +100,7 @@ impl State {
             // The leader reports the status, and listeners refer to the Secret.
             Kind::AcmeIssuer | Kind::AcmeCertificate => {}
             // Its objects are written by commands of their own.
-            Kind::KubernetesSource | Kind::OidcProvider => {}
+            Kind::KubernetesSource | Kind::OidcProvider | Kind::ExposedService => {}
             // Admission, allocation and `Affected` deal with them.
             Kind::ResourceQuota | Kind::ExposurePolicy => {}
         }

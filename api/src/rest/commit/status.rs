@@ -6,26 +6,24 @@ use guideway_resources::meta::Timestamp;
 use guideway_resources::{Kind, Object, ObjectKey};
 use guideway_state::State;
 use guideway_state::history::is_generated;
-use serde_json::{Value, json};
+use guideway_wire::change_set::{AppliedObject, ApplyResult, ChangeSetStatus};
 
-use super::commit::{Commit, Written};
+use super::{Commit, Done, Written, rollout};
 use crate::context::Server;
 use crate::http::query::Freshness;
-use crate::resources::rollouts;
-use crate::resources::types::change_set::{AppliedObject, ApplyResult, ChangeSetStatus};
 use crate::rest::dry_run::shortened;
 
 /// `before` is the state against which the writes were planned. The routes that a replacement deletes are no losses.
-pub(super) async fn of(
+pub(crate) async fn of(
     server: &Server,
     before: &State,
     (commit, is_replacement): (Commit<'_>, bool),
-    written: Written,
+    written: &Written,
     objects: Vec<AppliedObject>,
 ) -> ChangeSetStatus {
-    let mut losses = written.effect.losses;
+    let mut losses = written.effect.losses.clone();
     if is_replacement {
-        let deleted = deleted_routes(before, &objects, &written.objects);
+        let deleted = deleted_routes(before, &written.done);
         losses.retain(|loss| {
             !loss
                 .split_once(" stops serving")
@@ -42,28 +40,32 @@ pub(super) async fn of(
     }
     let Some(index) = written.index else {
         // Applying a failed change again must not report success.
-        let routes = written
-            .objects
-            .iter()
-            .flat_map(|object| guideway_state::serving::routes_using(before, object));
-        let keys = routes.chain(written.objects.iter().map(Object::key));
-        let keys = keys.filter(|key| rollouts::may_get(before, commit.caller, key));
+        let objects = written.done.iter().flat_map(|done| match done.object.kind() {
+            Kind::ExposedService => before.parts_of(&done.object.key()),
+            _ => vec![&done.object],
+        });
+        let with_routes = |object: &Object| {
+            let routes = guideway_state::serving::routes_using(before, object);
+            routes.into_iter().chain([object.key()])
+        };
+        let keys = objects
+            .flat_map(with_routes)
+            .filter(|key| rollout::may_get(before, commit.caller, key));
         let index = server.cluster.watch().borrow().index;
-        status.rollout = Some(rollouts::spec(index, &keys.collect(), None));
+        status.rollout = Some(rollout::spec(index, &keys.collect(), None));
         return status;
     };
     let version = written
-        .objects
+        .done
         .iter()
-        .map(|object| object.meta().resource_version)
+        .map(|done| done.object.meta().resource_version)
         .max();
     // The change is committed, so a node that lags omits these fields instead of failing the request.
     let Ok(after) = server.state(Freshness::NotOlderThan(version.unwrap_or_default())).await else {
         return status;
     };
-    let results = status.objects.iter().zip(&written.objects);
-    let changed = results.filter(|(applied, _)| applied.result != ApplyResult::Unchanged);
-    let changed: BTreeSet<ObjectKey> = changed.map(|(_, object)| object.key()).collect();
+    let changed = written.done.iter().filter(|done| done.result != ApplyResult::Unchanged);
+    let changed: BTreeSet<ObjectKey> = changed.map(|done| done.object.key()).collect();
     // The preconditions of the writes rule out an earlier revision of the same objects.
     let mut later = after.history().after(before.history().latest());
     let own = later.find(|revision| {
@@ -76,18 +78,19 @@ pub(super) async fn of(
         .and_then(|number| after.history().unconfirmed().get(number));
     status.confirm_by = pending.map(|pending| Timestamp::from(pending.deadline));
     let mut keys = &written.effect.routes | &changed;
-    keys.retain(|key| after.get(key).is_some() && rollouts::may_get(&after, commit.caller, key));
-    status.rollout = Some(rollouts::spec(index, &keys, Some((before, &after))));
+    keys.retain(|key| key.kind != Kind::ExposedService);
+    keys.retain(|key| after.get(key).is_some() && rollout::may_get(&after, commit.caller, key));
+    status.rollout = Some(rollout::spec(index, &keys, Some((before, &after))));
     status
 }
 
 /// The deleted objects as a loss names them, and the routes that were generated for them.
-fn deleted_routes(before: &State, results: &[AppliedObject], objects: &[Object]) -> BTreeSet<String> {
-    let deleted = results
+fn deleted_routes(before: &State, done: &[Done]) -> BTreeSet<String> {
+    let deleted = done
         .iter()
-        .zip(objects)
-        .filter(|(applied, _)| applied.result == ApplyResult::Deleted);
-    let with_generated = |(_, object): (_, &Object)| {
+        .filter(|done| done.result == ApplyResult::Deleted)
+        .map(|done| &done.object);
+    let with_generated = |object: &Object| {
         let routes = guideway_state::serving::routes_using(before, object).into_iter();
         let generated = routes.filter(|route| before.get(route).is_some_and(is_generated));
         Vec::from_iter(
@@ -96,12 +99,8 @@ fn deleted_routes(before: &State, results: &[AppliedObject], objects: &[Object])
                 .chain([object.key()]),
         )
     };
-    deleted.flat_map(with_generated).map(|key| key.to_string()).collect()
-}
-
-/// An object's type and name.
-pub(super) fn reference(object: &Object, version: &str) -> Value {
-    let (info, meta) = (object.kind().info(), object.meta());
-    let metadata = json!({"name": meta.name, "namespace": meta.namespace, "uid": meta.uid.0});
-    json!({"apiVersion": info.api_version_as(version), "kind": info.name, "metadata": metadata})
+    deleted
+        .flat_map(with_generated)
+        .map(|key| before.subject_of(&key).to_string())
+        .collect()
 }

@@ -1,13 +1,23 @@
 //! Turns generated schemas into the dialect of OpenAPI v3 that Kubernetes' tools read.
 
 use schemars::Schema;
+use schemars::generate::SchemaSettings;
 use schemars::transform::{Transform, transform_subschemas};
 use serde_json::{Map, Value, json};
+
+/// The settings of a generator for this dialect. With `inline`, its schemas have no references.
+pub(crate) fn settings(inline: bool) -> SchemaSettings {
+    let mut settings = SchemaSettings::openapi3();
+    settings.meta_schema = None;
+    settings.inline_subschemas = inline;
+    settings.transforms = vec![Box::new(Dialect)];
+    settings
+}
 
 /// Absent fields are omitted and never `null`, enums are string lists, integers are `int32` or `int64`, and a reference
 /// stands alone or in `allOf`.
 #[derive(Clone, Debug)]
-pub(super) struct Dialect;
+struct Dialect;
 
 impl Transform for Dialect {
     fn transform(&mut self, schema: &mut Schema) {

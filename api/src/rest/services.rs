@@ -1,0 +1,216 @@
+//! How the verbs on stored objects treat an ExposedService.
+//!
+//! It is stored like any other kind. It differs in that its parts are written with it (`commit::plan`), a merge patch may have
+//! directives and creates a service that does not exist, and a request needs the permissions for its parts.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use guideway_expose::{Error, LISTENER_NAMES, Naming};
+use guideway_resources::parts::{LABEL, NO_LOOPBACK};
+use guideway_resources::resource::{ExposedService, ExposedServiceSpec};
+use guideway_resources::validation::{Cause, CauseReason};
+use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_state::State;
+use serde_json::{Value, json};
+
+use crate::auth::authorization;
+use crate::catalog::{Resource, Verb};
+use crate::context::Server;
+use crate::http::blocking::blocking;
+use crate::http::query::{Freshness, WriteParameters};
+use crate::http::status::Status;
+use crate::request::target::Target;
+use crate::rest::commit::MAX_OBJECTS;
+use crate::rest::decode;
+
+/// The field manager of `kubectl apply`, and the annotation in which it sends its file.
+const KUBECTL_APPLY: &str = "kubectl-client-side-apply";
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+
+/// The state for a request of any kind. For ExposedServices it also has those that exist only as their parts, as all do before
+/// the cluster is finalized. Fails if the caller may not read the service that the request names.
+pub(crate) async fn state(server: &Server, target: &Target, freshness: Freshness) -> Result<Arc<State>, Status> {
+    let state = server.state(freshness).await?;
+    if !target.resource.is_service() {
+        return Ok(state);
+    }
+    let target = target.clone();
+    blocking(move || {
+        let state = with_unstored(&state, &target);
+        if let Some(service) = target.name.as_ref().and(state.get(&target.key(Kind::ExposedService))) {
+            check_readable(&state, &target, service)?;
+        }
+        Ok(state)
+    })
+    .await?
+}
+
+/// Adds the services of a request that exist only as their parts.
+pub(crate) fn with_unstored(state: &Arc<State>, target: &Target) -> Arc<State> {
+    let keys = match &target.name {
+        Some(_) => vec![target.key(Kind::ExposedService)],
+        None => Vec::from_iter(state.unstored_services(target.namespace.as_deref())),
+    };
+    with_collapsed(state, &keys)
+}
+
+/// Adds those of these services that exist only as their parts.
+pub(crate) fn with_collapsed(state: &Arc<State>, keys: &[ObjectKey]) -> Arc<State> {
+    let unstored = keys.iter().filter(|key| state.get(key).is_none());
+    let services = Vec::from_iter(unstored.filter_map(|key| find(state, key)).map(Cow::into_owned));
+    if services.is_empty() {
+        return Arc::clone(state);
+    }
+    Arc::new(state.with_services(services))
+}
+
+/// A stored service, or the one that its parts amount to.
+pub(crate) fn find<'a>(state: &'a State, key: &ObjectKey) -> Option<Cow<'a, Object>> {
+    if let Some(stored) = state.get(key) {
+        return Some(Cow::Borrowed(stored));
+    }
+    let collapsed = guideway_expose::collapse_unstored(key, &state.parts_of(key)).ok()?;
+    Some(Cow::Owned(Arc::new(collapsed).into()))
+}
+
+/// The service in an object of that kind.
+pub(crate) fn as_service(object: &Object) -> Option<&Arc<ExposedService>> {
+    match object {
+        Object::ExposedService(service) => Some(service),
+        _ => None,
+    }
+}
+
+/// Fails with 403 if an object is a service, and the caller may not get one of its parts.
+pub(crate) fn check_readable(state: &State, request: &Target, object: &Object) -> Result<(), Status> {
+    let Some(service) = as_service(object) else {
+        return Ok(());
+    };
+    for kind in guideway_expose::part_kinds(&service.spec) {
+        let part = ObjectKey { kind, ..object.key() };
+        authorization::check_in(state, &request.of(&part), Verb::Get.as_str(), &part.name)?;
+    }
+    Ok(())
+}
+
+/// Prepares the JSON of a service for decoding. Its status is computed, so one that a client sends back is dropped.
+pub(crate) fn check_body(target: &Target, body: &mut Value) -> Result<(), Status> {
+    if !target.resource.is_service() {
+        return Ok(());
+    }
+    if let Value::Object(fields) = body {
+        fields.shift_remove("status");
+    }
+    let name = body["metadata"]["name"].as_str().unwrap_or_default();
+    guideway_expose::check_restrictions(&body["spec"]).map_err(|error| refusal(name, error))
+}
+
+/// Lets the listeners of a changed service keep their names.
+pub(crate) fn keep_listener_names(changed: &mut Object, stored: &Object) {
+    if let (Object::ExposedService(changed), Object::ExposedService(stored)) = (changed, stored) {
+        guideway_expose::keep_listener_names(Arc::make_mut(changed), stored);
+    }
+}
+
+/// Carries out the directives in the body of a new service.
+pub(crate) fn prepare_new(target: &Target, parameters: &WriteParameters, body: &mut Value) -> Result<(), Status> {
+    if !target.resource.is_service() {
+        return Ok(());
+    }
+    if let Some(spec) = applied_by_kubectl(parameters, body) {
+        body["spec"] = spec;
+        return Ok(());
+    }
+    let name = body["metadata"]["name"].as_str().unwrap_or_default().to_owned();
+    // In a patch, null would stand for the default.
+    guideway_expose::check_restrictions(&body["spec"]).map_err(|error| refusal(&name, error))?;
+    let nothing = ExposedServiceSpec::default();
+    body["spec"] = patched_spec(&name, &nothing, &body["spec"], parameters.service.naming)?;
+    Ok(())
+}
+
+/// The body of the service that a merge patch creates.
+pub(crate) fn created_by_patch(target: &Target, parameters: &WriteParameters, patch: &Value) -> Result<Value, Status> {
+    let mut nothing = ExposedService::default();
+    target.name().clone_into(&mut nothing.metadata.name);
+    let mut body = merge(&nothing, json!({}), patch, parameters)?;
+    decode::fill_from_path(target, &mut body)?;
+    if decode::preconditions(&body)? != decode::Preconditions::default() {
+        return Err(Status::not_found(&target.resource, target.name()));
+    }
+    Ok(body)
+}
+
+/// Applies a merge patch to the JSON of a stored service.
+pub(crate) fn merge(
+    stored: &ExposedService,
+    mut document: Value,
+    patch: &Value,
+    parameters: &WriteParameters,
+) -> Result<Value, Status> {
+    json_patch::merge(&mut document, patch);
+    document["spec"] = match applied_by_kubectl(parameters, &document) {
+        Some(spec) => spec,
+        None => patched_spec(
+            &stored.metadata.name,
+            &stored.spec,
+            &patch["spec"],
+            parameters.service.naming,
+        )?,
+    };
+    Ok(document)
+}
+
+fn patched_spec(name: &str, stored: &ExposedServiceSpec, patch: &Value, naming: Naming) -> Result<Value, Status> {
+    guideway_expose::patch(name, stored, patch, naming).map_err(|error| refusal(name, error))
+}
+
+/// The `spec` in the file of `kubectl apply`. A service in a file is complete, but kubectl's patch removes only what kubectl has set.
+fn applied_by_kubectl(parameters: &WriteParameters, document: &Value) -> Option<Value> {
+    if parameters.writer != KUBECTL_APPLY {
+        return None;
+    }
+    let file = document["metadata"]["annotations"][LAST_APPLIED].as_str()?;
+    let mut file: Value = serde_json::from_str(file).ok()?;
+    file.get_mut("spec").map(Value::take)
+}
+
+/// Fails if a service is missing only because its parts do not amount to one, so that a patch does not replace them.
+pub(crate) fn check_absent(state: &State, key: &ObjectKey) -> Result<(), Status> {
+    let parts = state.parts_of(key);
+    match guideway_expose::collapse_unstored(key, &parts) {
+        Err(mismatch) if !parts.is_empty() => Err(Status::collision(format!(
+            "the objects with the label {LABEL}={} do not amount to a service, because {mismatch}; change them one by one, or replace \
+             them with a whole ExposedService through `guideway apply`",
+            key.name
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// The response for an invalid service.
+pub(crate) fn refusal(name: &str, error: Error) -> Status {
+    match error {
+        Error::OtherProtocol { .. } => Status::collision(error.to_string()),
+        _ => Status::invalid(&Resource::stored(Kind::ExposedService), name, error.into_causes()),
+    }
+}
+
+/// The response for a change with this many objects or more, counting the parts of its services.
+pub(crate) fn too_many_parts(count: usize) -> Status {
+    let cause = Cause {
+        field: "spec.objects".to_owned(),
+        reason: CauseReason::FieldValueTooMany,
+        message: format!(
+            "has at least {count} objects with the parts of its services, and the limit is {MAX_OBJECTS}; split them into several \
+             change sets"
+        ),
+    };
+    Status::invalid(&Resource::CHANGE_SET, "", vec![cause])
+}
+
+/// Whether the API, or kubectl, writes this annotation of a service.
+pub(crate) fn is_own_annotation(name: &str) -> bool {
+    [LISTENER_NAMES, NO_LOOPBACK, LAST_APPLIED].contains(&name)
+}
