@@ -22,7 +22,7 @@ fn postfix() {
 
     let connect = || TcpStream::connect(address).expect("Postfix listens");
     let mut clients = Vec::from_iter((0..50).map(|_| connect()));
-    check.stays_up_while_full("too many connections", || {});
+    check.stays_up_while_full("too many connections", || clients.push(connect()));
     clients.clear();
     check.passes();
     drop(server);

@@ -18,9 +18,6 @@ fn stays_up_at_max_connections(check: &Check<'_>, server: &MariaDb) {
     sql(server, "set global max_connections = 10, global connect_timeout = 600");
     let connect = || TcpStream::connect(server.address()).expect("MariaDB listens");
     let mut clients = Vec::from_iter((0..10).map(|_| connect()));
-    // The connection that is reserved for administrators lets the check get as far as its login.
-    check.stays_up_while_full("1040", || {});
-    clients.extend((0..2).map(|_| connect()));
     check.stays_up_while_full("1040", || clients.push(connect()));
     clients.clear();
     check.passes();
