@@ -10,5 +10,6 @@ mod omitted_flags;
 pub(crate) mod rest_api;
 mod routine;
 mod safe_changes;
+mod service_reports;
 mod vanished_clients;
 pub(crate) mod wrong_edits;

@@ -7,8 +7,9 @@ use axum::body::Body;
 use axum::http::{Response, StatusCode};
 use guideway_plan::NodeId;
 use guideway_plan::traffic::{History, Key, RouteName, Stats, StatsQuery, Window};
-use guideway_resources::duration;
 use guideway_resources::meta::Timestamp;
+use guideway_resources::name::Name;
+use guideway_resources::{Kind, duration, parts};
 use guideway_state::State;
 use guideway_state::inventory::{Item, inventory_with};
 use guideway_state::serving::{self, Problem};
@@ -61,6 +62,7 @@ struct Row {
     is_unfiltered: bool,
     /// The name of an endpoint's server.
     server: Option<String>,
+    service: Option<String>,
 }
 
 #[derive(Clone, Copy)]
@@ -122,6 +124,7 @@ async fn page(
         let rows = visible.map(|(key, item)| Row {
             is_unfiltered: matches!(&key, Key::Route(route) if unfiltered.contains(route)),
             server: server_of(&configured, &key),
+            service: service_of(&configured, &key, &item),
             ..Row::new(problems.remove(&key).unwrap_or_default(), key, item)
         });
         select(rows, &selection, after.as_deref())
@@ -190,6 +193,15 @@ fn server_of(state: &State, key: &Key) -> Option<String> {
         .map(str::to_owned)
 }
 
+fn service_of(state: &State, key: &Key, item: &Item) -> Option<String> {
+    let part = match key {
+        Key::Listener(name) => Name::new(key.namespace(), &name.gateway).key(Kind::Gateway),
+        Key::Route(route) | Key::Endpoint(route, _) => Name::new(&route.namespace, &route.name).key(item.route_kind?),
+        Key::Cluster | Key::Namespace(_) => return None,
+    };
+    Some(parts::owner(state.get(&part)?)?.name)
+}
+
 /// The rows of a page, with the token of the next.
 fn select(rows: impl Iterator<Item = Row>, selection: &Selection, after: Option<&str>) -> (Vec<Row>, Option<String>) {
     let mut rows: Vec<Row> = rows
@@ -249,6 +261,7 @@ impl Row {
             problems,
             is_unfiltered: false,
             server: None,
+            service: None,
         }
     }
 
@@ -273,6 +286,7 @@ impl Row {
             protocol: route.map(|route| route.protocol.into()),
             endpoint,
             server: self.server.clone(),
+            service: self.service.clone(),
         }
     }
 

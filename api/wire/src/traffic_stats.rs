@@ -44,6 +44,9 @@ pub struct StatsSpec {
     /// Name of the endpoint's server, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub server: Option<String>,
+    /// Name of the ExposedService that the listener or the route is a part of.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub service: Option<String>,
 }
 
 /// The level at which sessions are summed.

@@ -27,7 +27,7 @@ const TREND_WIDTH: usize = 10;
 
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
-const HEADER: [&str; 22] = [
+const HEADER: [&str; 23] = [
     "NAME",
     "STATE",
     "ACTIVE",
@@ -50,6 +50,7 @@ const HEADER: [&str; 22] = [
     "RETRANS",
     "CLIENT-RTT",
     "CLIENT-RETRANS",
+    "SERVICE",
 ];
 
 /// The names of `P50` and `P99` are released.
@@ -289,6 +290,7 @@ fn row(StatsBody { spec, status }: &StatsBody) -> [String; HEADER.len()] {
         total.endpoint_retransmits.to_string(),
         milliseconds(total.client_rtt.as_ref().map(|time| time.p90_microseconds)),
         total.client_retransmits.to_string(),
+        spec.service.as_deref().unwrap_or("-").to_owned(),
     ]
 }
 

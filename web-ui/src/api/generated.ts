@@ -4390,7 +4390,7 @@ export interface components {
                 };
                 /** @description The endpoints that a write removed. */
                 removedEndpoints?: string[];
-                /** @description Steps to take on the servers of a new service. */
+                /** @description Steps to take on the servers of a new service, or for a new health check. */
                 advice?: string[];
                 /** @description The manifests of the parts, after a dry run. */
                 manifests?: Record<string, never>[];
@@ -6623,6 +6623,8 @@ export interface components {
                 endpoint?: string;
                 /** @description Name of the endpoint's server, if it has one. */
                 server?: string;
+                /** @description Name of the ExposedService that the listener or the route is a part of. */
+                service?: string;
             };
             /** @description Its state and its statistics. */
             status?: {
@@ -7148,7 +7150,7 @@ export interface components {
                 endpoint?: string;
                 /** @description The health check that every node runs. A Passive check has only a type. */
                 check?: {
-                    /** @description Type of the health check. */
+                    /** @description Type of the health check; HTTPS for an HTTP check over TLS. */
                     type?: string;
                     /** @description address:port that probes are sent to. */
                     target?: string;
@@ -7219,7 +7221,7 @@ export interface components {
                      * @description Time of the vote.
                      */
                     since?: string;
-                    /** @description Reason for the vote. */
+                    /** @description Reason for the vote, or the answer of a server that is full. */
                     reason?: string;
                     /** @description Present while passive health checks on this node have ejected the endpoint. Omitted in lists and watches. */
                     ejected?: {
@@ -7236,7 +7238,7 @@ export interface components {
                     };
                     /** @description Result of the node's last probe. Omitted in lists and watches. */
                     lastProbe?: {
-                        /** @description Whether the probe succeeded. */
+                        /** @description Whether the probe succeeded. A server that is full passes unless it is down on the node. */
                         passed?: boolean;
                         /**
                          * Format: int64
@@ -7248,7 +7250,7 @@ export interface components {
                          * @description Time since the probe finished, in milliseconds.
                          */
                         ageMs?: number;
-                        /** @description Why the probe failed or could not be sent. */
+                        /** @description Why the probe failed or could not be sent, or the answer of a server that is full. */
                         reason?: string;
                     };
                 }[];
