@@ -88,6 +88,19 @@ fn probes_follow_interval_with_jitter() {
 }
 
 #[test]
+fn long_interval_does_not_delay_the_first_probe() {
+    let now = Instant::now();
+    let mut schedule = Schedule::new(7, 64);
+    let all: Vec<CheckTarget> = (0..200).map(|last| watched(last, 600_000)).collect();
+    schedule.set_targets(&all, now);
+    let sent = run(&mut schedule, (now, 10_000), Duration::from_millis(1), |_| false);
+    assert_eq!(
+        BTreeSet::from_iter(sent.iter().map(|(_, target)| target)).len(),
+        all.len()
+    );
+}
+
+#[test]
 fn three_fast_failures_mark_endpoint_down() {
     let now = Instant::now();
     let mut schedule = Schedule::new(1, 4);

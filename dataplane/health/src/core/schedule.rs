@@ -20,6 +20,9 @@ use super::slots::{Slots, Started};
 /// The maximum jitter is the interval divided by this. It desynchronizes endpoints that were added together.
 const JITTER_DIVISOR: u32 = 10;
 
+/// However long its interval is, a new endpoint is probed within this time, because `guideway expose` waits for that.
+const MAX_FIRST_DELAY: Duration = Duration::from_secs(10);
+
 /// The health check targets and their next probe times.
 #[derive(Debug)]
 pub struct Schedule {
@@ -152,7 +155,7 @@ impl Schedule {
                 let default = Duration::from_millis(watched.check.interval_ms) / FAST_INTERVAL_DIVISOR;
                 let spread = Machine::default()
                     .interval(&watched.check)
-                    .min(default.max(MIN_INTERVAL));
+                    .min(default.clamp(MIN_INTERVAL, MAX_FIRST_DELAY));
                 let due = now + self.random.part_of(spread);
                 let target = Target {
                     namespace: namespace.into(),
