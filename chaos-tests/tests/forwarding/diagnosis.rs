@@ -157,8 +157,8 @@ fn add_client(site: &Site, last: u8) -> IpAddr {
 }
 
 /// Gives the outside box an address whose incoming packets are dropped, so that its connections stay half-open.
-pub(crate) fn add_silent_client(site: &Site) -> IpAddr {
-    let address = add_client(site, 50);
+pub(crate) fn add_silent_client(site: &Site, last: u8) -> IpAddr {
+    let address = add_client(site, last);
     let chain = "add table inet spoofed; add chain inet spoofed input { type filter hook input priority 0; }";
     site.lab.must(
         OUTSIDE,
@@ -207,7 +207,7 @@ pub(crate) fn a_flood_that_fills_the_flow_table_evicts_no_established_session(si
     let mut load = Load::new(Duration::from_secs(30));
     load.add(&routes, 200);
 
-    let spoofed = add_silent_client(site);
+    let spoofed = add_silent_client(site, 50);
     let flood = |reason: &str, send: &dyn Fn()| {
         let dropped = || site.sample(&[1], DROPPED, &[("reason", reason)]);
         let before = dropped();

@@ -22,6 +22,7 @@ use serde_json::json;
 
 use self::clients::{Visit, add_client, without_serving};
 use crate::forwarding::auto::wait_for_mode;
+use crate::forwarding::diagnosis::{add_silent_client, send_syn};
 use crate::forwarding::floods::{COOKIES, assert_has_options, flood};
 
 const HEALTHY: &str = "guideway.dev/Healthy";
@@ -182,13 +183,22 @@ pub(crate) fn syn_cookies_keep_to_the_firewall(site: &mut Site) {
     site.disable_offload([OUTSIDE]);
     let (denied, port) = (add_client(site, 93), routes[0].port);
     let renew = flood(site, &routes, 1.0);
-    let flooding = site.lab.v4(50);
+    // A SYN from the port of an existing flow gets no cookie, so the counted ones have an address without flows.
+    let flooding = add_silent_client(site, 97);
     let rules = format!(
         "ip saddr {flooding} counter; tcp dport {port} ct state invalid drop; {}",
         block(denied)
     );
     set_rules(site, 1, &rules);
     renew();
+    let sent = || site.sample(&[1], COOKIES, &[("result", "sent")]);
+    let before = sent();
+    (0..200).for_each(|_| send_syn(flooding, routes[0].target(IPV4)));
+    wait::until("each SYN has got a cookie", || {
+        (sent() >= before + 200.0)
+            .then_some(())
+            .ok_or_else(|| format!("{}", sent()))
+    });
     let chain = site.lab.must(1, "nft list chain inet strict input");
     assert!(chain.contains("counter packets 0 "), "{chain}");
     for family in FAMILIES {

@@ -31,7 +31,7 @@ pub(crate) fn paced_flood<'a, P: Fn()>(
     listeners: f64,
     pace: P,
 ) -> impl Fn() + use<'a, P> {
-    let source = add_silent_client(site);
+    let source = add_silent_client(site, 50);
     let send = move || {
         for _ in 0..20 {
             let targets = routes.iter().map(|route| route.target(IPV4)).cycle();
