@@ -15,7 +15,8 @@ use crate::{manifest, process, wait};
 const OWN: &str = "/apis/guideway.dev/v1alpha1";
 
 /// The collections that are emptied. Services come first, because their Gateways cannot be deleted.
-const COLLECTIONS: [(&str, &str); 4] = [
+const COLLECTIONS: [(&str, &str); 5] = [
+    (OWN, "exposedservices"),
     ("/api/v1", "services"),
     ("/apis/discovery.k8s.io/v1", "endpointslices"),
     (

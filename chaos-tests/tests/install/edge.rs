@@ -206,7 +206,8 @@ fn port_80_redirects(address: IpAddr, client: IpAddr) {
 fn the_file_is_stable_and_exported_exactly(shell: &dyn Fn(&str) -> String) {
     let before = shell("guideway export");
     let again = shell("guideway apply -f edge.yaml; guideway diff -f edge.yaml --exit-code >&2");
-    let is_unchanged_service = |line: &str| line.starts_with("exposedservice/") && line.ends_with(" unchanged");
+    let is_unchanged_service =
+        |line: &str| line.starts_with("exposedservice.guideway.dev/") && line.ends_with(" unchanged");
     assert!(again.lines().all(is_unchanged_service), "{again}");
     let short = shell("guideway export --services | tee short.yaml");
     assert_eq!(short.matches("kind: ExposedService").count(), 9, "{short}");
