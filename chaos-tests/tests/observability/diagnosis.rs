@@ -241,18 +241,18 @@ fn clients_of_a_listener_without_a_route(cluster: &Cluster) {
 fn every_documented_cause_has_a_test() {
     let page = repository::read(Path::new("docs/reference/diagnosis.md"));
     let tests = [
-        "diagnosis",
-        "diagnosis/addresses",
-        "diagnosis/loops",
-        "diagnosis/policies",
-        "diagnosis/proxy",
-        "diagnosis/tls",
-        "client_address",
-        "forwarding_diagnosis",
-        "gateway_tls",
-        "lost_udp_servers",
-        "tenant_create",
-        "truth",
+        "forwarding/client_address",
+        "forwarding/diagnosis",
+        "health/lost_udp_servers",
+        "observability/diagnosis",
+        "observability/diagnosis/addresses",
+        "observability/diagnosis/loops",
+        "observability/diagnosis/policies",
+        "observability/diagnosis/proxy",
+        "observability/diagnosis/tls",
+        "observability/truth",
+        "security/tenant_create",
+        "tls/gateway_tls",
     ]
     .map(|file| {
         let path = format!("chaos-tests/tests/{file}.rs");
