@@ -4,6 +4,7 @@
 //! Needs root, which makes network namespaces, and the tools: ip, nft, openssl.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use guideway_chaos_tests::certificate::Certificate;
@@ -11,6 +12,7 @@ use guideway_chaos_tests::lab::load::Load;
 use guideway_chaos_tests::lab::route::{Mode, Route};
 use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site, UNCONFIGURED};
 use guideway_chaos_tests::lab::{NODES, OUTSIDE};
+use guideway_chaos_tests::trouble::{Behaviour, FaultyServer};
 use guideway_chaos_tests::workload::preamble::TLS_NAME;
 use guideway_chaos_tests::workload::servers::SMALL;
 use guideway_chaos_tests::{manifest, wait};
@@ -37,10 +39,11 @@ pub(crate) fn assert_diagnosed(site: &Site, route: &Route, reason: &str, detail:
 
 pub(crate) fn what_the_kernel_cannot_forward_is_explained(site: &mut Site) {
     missing_source_pool(site);
-    let checks: [fn(&Site); 4] = [
+    let checks: [fn(&Site); 5] = [
         settings_that_need_the_proxy,
         unreachable_endpoint,
         unconfigured_endpoint,
+        endpoint_that_hangs_up,
         port_exhaustion,
     ];
     std::thread::scope(|scope| {
@@ -126,6 +129,28 @@ fn unreachable_endpoint(site: &Site) {
     route.endpoints.push((unreachable, 1));
     route.serve(site);
     assert_diagnosed(site, &route, "EndpointNotForwardable", &unreachable.to_string());
+}
+
+fn endpoint_that_hangs_up(site: &Site) {
+    let everywhere = std::net::Ipv6Addr::UNSPECIFIED;
+    let server = site
+        .lab
+        .inside(ENDPOINTS[0], || FaultyServer::start(everywhere, Behaviour::HangsUp));
+    let mut route = Route::without_servers(site, "TCP", Mode::Nat);
+    route.set_weights(site, &[(ENDPOINTS[0], 1)]);
+    route.endpoint_port = Some(server.address().port());
+    route.apply(site);
+    let stop = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let _stop = wait::StopOnDrop(&stop);
+        scope.spawn(|| {
+            while !stop.load(Ordering::Relaxed) {
+                route.try_connect(IPV4).ok();
+                wait::pause();
+            }
+        });
+        assert_diagnosed(site, &route, "EndpointHangsUp", "without a response");
+    });
 }
 
 fn unconfigured_endpoint(site: &Site) {

@@ -68,6 +68,8 @@ pub struct Report {
     pub event: Event,
     /// Whether the row's count of the endpoint's bytes is known. It is not with DirectReturn, or if a lost node has taken it along.
     pub counts_replies: bool,
+    /// Whether the endpoint has sent the first FIN or reset.
+    pub has_endpoint_ended_first: bool,
     /// With `Transferred`, the samples since the last such event.
     pub measurements: Vec<Measurement>,
     /// With `Closed`, the session's figures.

@@ -76,6 +76,11 @@ impl Exchange {
         self.closed_by.get_or_insert(side);
     }
 
+    /// The side that has sent the first FIN.
+    pub(crate) fn closed_by(&self) -> Option<Side> {
+        self.closed_by
+    }
+
     pub(crate) fn longest_us(&self) -> Option<u32> {
         (self.longest_us > 0).then_some(self.longest_us)
     }

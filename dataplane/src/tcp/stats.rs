@@ -115,6 +115,11 @@ impl SessionStats {
 
     /// A summary of the session for failure classification.
     fn course(&self, reason: Option<CloseReason>, now: Micros) -> Course {
+        // A client often answers the endpoint's close with a reset, or with a FIN that TLS takes for a truncation.
+        let reason = match (reason, self.exchange.closed_by()) {
+            (Some(CloseReason::ClientRst), Some(Side::Endpoint)) => Some(CloseReason::BackendFin),
+            _ => reason,
+        };
         let mut marks = self.marks;
         if reason == Some(CloseReason::BackendRst) && self.rejected_header(now) {
             marks.set(TrafficFlags::HEADER_REFUSED);

@@ -159,6 +159,7 @@ impl Running {
             labels: None,
             event: Event::Refused(reason),
             counts_replies: false,
+            has_endpoint_ended_first: false,
             measurements: Vec::new(),
             performance: Default::default(),
         });

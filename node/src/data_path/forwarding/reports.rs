@@ -140,7 +140,10 @@ fn count_failure(counts: &mut Counts, report: &Report) {
             Failure::TimedOut => (Some(Basis::Attempts), Some(Cause::ConnectTimeout)),
         },
         Event::Opened if report.row.id.protocol == Protocol::Udp => (Some(Basis::Attempts), None),
-        Event::Closed(_) => (Some(Basis::Sessions), None),
+        Event::Closed(reason) => (
+            Some(Basis::Sessions),
+            has_hung_up(report, reason).then_some(Cause::EndpointHangsUp),
+        ),
         Event::Refused(reason) => (Some(Basis::Sessions), cause_of(reason)),
         Event::Opened
         | Event::Transferred(_)
@@ -158,6 +161,12 @@ fn count_failure(counts: &mut Counts, report: &Report) {
     }
     counts.served += u64::from(matches!(report.event, Event::Opened | Event::Resumed));
     counts.served = (counts.served).saturating_sub(matches!(report.event, Event::Closed(_) | Event::Released).into());
+}
+
+/// Whether the endpoint has accepted a connection and ended it without a byte. The client may have answered that with a reset.
+fn has_hung_up(report: &Report, reason: Reason) -> bool {
+    let is_silent = report.counts_replies && report.row.bytes[1] == 0;
+    is_silent && report.has_endpoint_ended_first && reason != Reason::ConnectFailed
 }
 
 /// The forwarder names shortages of ports and slots itself.

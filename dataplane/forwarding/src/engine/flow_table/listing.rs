@@ -103,6 +103,7 @@ impl FlowTable {
             pool: service.and_then(|service| service.pool.clone()),
             event,
             counts_replies: flow.mapping.mode == mode::NAT,
+            has_endpoint_ended_first: flow.has(flag::ENDPOINT_FIRST),
             measurements: Vec::new(),
             performance: Performance::default(),
         });
