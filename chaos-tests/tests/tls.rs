@@ -2,6 +2,7 @@
 
 pub(crate) mod acme;
 mod alpn;
+mod certificate_command;
 pub(crate) mod client_certificates;
 pub(crate) mod gateway_tls;
 mod last_good;

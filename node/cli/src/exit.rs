@@ -21,6 +21,7 @@ use crate::backup::verify::VerifyError;
 use crate::ban::BanError;
 use crate::bgp_config::BgpError;
 use crate::binary::{RunFailure, RunFailureKind};
+use crate::certificate::CertificateError;
 use crate::delete::DeleteError;
 use crate::drain::DrainError;
 use crate::edit::EditError;
@@ -164,6 +165,8 @@ pub(super) enum Failure {
     #[error(transparent)]
     Pool(#[from] PoolError),
     #[error(transparent)]
+    Certificate(#[from] CertificateError),
+    #[error(transparent)]
     Edit(#[from] EditError),
     #[error(transparent)]
     Tokens(#[from] TokensError),
@@ -220,7 +223,7 @@ impl Failure {
             Failure::Kubeconfig(KubeconfigError::Admin(AdminError::Credentials(_))) => DATA_DIRECTORY,
             Failure::Kubeconfig(KubeconfigError::Admin(_)) => FAILED,
             Failure::Owner(_) => DATA_DIRECTORY,
-            Failure::UnknownNode(_) => CLUSTER,
+            Failure::UnknownNode(_) | Failure::Certificate(CertificateError::Request(_)) => CLUSTER,
             Failure::Stats(_) | Failure::EndpointConfig(EndpointConfigError::Request(_)) => CLUSTER,
             Failure::Setup(SetupError::Invalid { .. }) => USAGE,
             Failure::Setup(SetupError::NotLocal { .. }) => ADDRESS,
@@ -244,7 +247,7 @@ impl Failure {
             Failure::Tenant(_) | Failure::Ban(_) | Failure::Pool(_) => CLUSTER,
             Failure::Edit(EditError::Request(_) | EditError::Refused { .. }) => CLUSTER,
             Failure::Edit(EditError::NotOne) | Failure::Expose(ExposeError::Usage(_)) => USAGE,
-            Failure::Edit(_) => FAILED,
+            Failure::Edit(_) | Failure::Certificate(_) => FAILED,
             Failure::Rebalance(RebalanceError::Request(_) | RebalanceError::NotRunning(_)) => CLUSTER,
             Failure::Switchover(SwitchoverError::Request(_) | SwitchoverError::Wait(_)) => CLUSTER,
             Failure::Rebalance(_) | Failure::Switchover(_) => FAILED,

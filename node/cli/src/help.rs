@@ -10,7 +10,10 @@ const EXAMPLES: &str = include_str!("help/examples.txt");
 
 /// The visible commands, everyday ones first.
 const GROUPS: [(&str, &str); 8] = [
-    ("Run services", "expose drain undrain switchover rebalance ban unban"),
+    (
+        "Run services",
+        "expose certificate drain undrain switchover rebalance ban unban",
+    ),
     ("See what happens", "status stats sessions get describe trace"),
     (
         "Change the configuration",

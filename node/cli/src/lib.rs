@@ -7,6 +7,7 @@ mod backup;
 mod ban;
 mod bgp_config;
 mod binary;
+mod certificate;
 mod check_host;
 mod cluster;
 mod configuration;
@@ -320,7 +321,7 @@ struct StatusArgs {
     /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     output: Output,
-    /// Exit with status 1 if a node, an address, a listener or a route has a problem; a dead or drained server beside others is none
+    /// Exit with status 1 if a node, an address, a listener or a route has a problem of severity Error or Critical
     #[arg(long)]
     check: bool,
 }

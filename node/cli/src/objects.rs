@@ -9,7 +9,8 @@ use super::exit::Failure;
 use super::output::print;
 use super::selection::SelectionArgs;
 use super::{
-    ServerArgs, access, ban, delete, describe, drain, edit, export, expose, get, pool, rebalance, switchover, tenant,
+    ServerArgs, access, ban, certificate, delete, describe, drain, edit, export, expose, get, pool, rebalance,
+    switchover, tenant,
 };
 
 /// Matches the API's request timeout.
@@ -23,6 +24,13 @@ pub(super) enum Task {
         server: ServerArgs,
         #[command(flatten)]
         args: Box<expose::ExposeArgs>,
+    },
+    /// Store the certificates with which the nodes terminate TLS
+    Certificate {
+        #[command(flatten)]
+        server: ServerArgs,
+        #[command(subcommand)]
+        task: certificate::Task,
     },
     /// Stop new sessions to an endpoint, a server or a node, and wait until the existing ones have ended
     Drain {
@@ -130,6 +138,7 @@ pub(super) fn execute(task: Task) -> impl Future<Output = Result<(), Failure>> {
                 print(&expose::dry_run(client.as_ref(), &args).await?)
             }
             Task::Expose { server, args } => print(&expose::execute(&connect(&server)?, &args).await?),
+            Task::Certificate { server, task } => print(&certificate::execute(&connect(&server)?, &task).await?),
             Task::Drain { server, args } => print(&drain::drain(&connect(&server)?, &args).await?),
             Task::Undrain { server, args } => print(&drain::undrain(&connect(&server)?, &args).await?),
             Task::Rebalance { server, args } => rebalance::execute(&connect(&server)?, &args).await,
