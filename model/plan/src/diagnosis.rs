@@ -205,6 +205,30 @@ impl Cause {
         )
     }
 
+    /// Whether any stranger, such as a port scanner, can bring it about on a service that works.
+    pub const fn is_of_strangers(self) -> bool {
+        matches!(
+            self,
+            Cause::ClientsDenied
+                | Cause::RateLimited
+                | Cause::TlsInsteadOfProxyHeader
+                | Cause::NoProxyHeader
+                | Cause::BadProxyHeader
+                | Cause::UntrustedProxy
+                | Cause::TlsToPlaintextEndpoint
+                | Cause::PlaintextToTlsEndpoint
+                | Cause::ClientCertificateRequired
+                | Cause::EndpointRefusesHello
+                | Cause::NoServerName
+                | Cause::UnknownServerName
+                | Cause::NoClientCertificate
+                | Cause::BadClientCertificate
+                | Cause::PlaintextToTlsListener
+                | Cause::ClientSilent
+                | Cause::TlsTooOld
+        )
+    }
+
     /// Whether traffic fails. The other causes only tell which forwarding mode is in force.
     pub const fn is_failure(self) -> bool {
         !matches!(

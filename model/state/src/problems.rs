@@ -142,13 +142,16 @@ fn of_traffic(found: Located) -> Entry {
         (Key::Namespace(name), None) => ("namespace", "Namespace", &**name, &**name),
         (Key::Cluster | Key::Route(_) | Key::Endpoint(..), _) => ("cluster", "Cluster", "", ""),
     };
-    let mut entry = Entry::new(subject, &problem.reason, problem.explanation, since);
-    entry.revision = problem.revision;
-    entry.with(if problem.is_down {
+    let severity = if problem.is_down {
         Severity::Critical
+    } else if problem.may_be_harmless() {
+        Severity::Warning
     } else {
         Severity::Error
-    })
+    };
+    let mut entry = Entry::new(subject, &problem.reason, problem.explanation, since);
+    entry.revision = problem.revision;
+    entry.with(severity)
 }
 
 /// The listeners that are programmed although a part of them is invalid.

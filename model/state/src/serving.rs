@@ -14,6 +14,7 @@ mod overview;
 mod route;
 
 use guideway_plan::Explanation;
+use guideway_plan::diagnosis::Cause;
 pub use guideway_status::healthy::ENDPOINTS_DOWN;
 
 pub use self::affected::{created_between, routes_using};
@@ -44,6 +45,12 @@ pub struct Problem {
 }
 
 impl Problem {
+    /// Whether a service that works can have it: a stranger's connections bring it about, or a removal that the user has written.
+    pub(crate) fn may_be_harmless(&self) -> bool {
+        let mut of_strangers = Cause::ALL.into_iter().filter(|cause| cause.is_of_strangers());
+        self.reason == "FrontendRemoved" || of_strangers.any(|cause| cause.reason() == self.reason)
+    }
+
     fn degraded(reason: &str, explanation: Explanation) -> Problem {
         Problem {
             reason: reason.to_owned(),

@@ -125,6 +125,14 @@ pub(crate) fn tls(client: &Client) {
     hello(client, &["-servername", client.name]);
 }
 
+/// An HTTPS request by curl.
+pub(crate) fn https(client: &Client) {
+    let (name, listener) = (client.name, client.listener);
+    let mut command = program::command("curl");
+    command.args(["--insecure", "--noproxy", "*", "--max-time", "5", "--connect-to"]);
+    program::run(command.arg(format!("::{listener}")).arg(format!("https://{name}/"))).ok();
+}
+
 /// A TLS handshake with a self-signed client certificate.
 pub(crate) fn tls_with_certificate(client: &Client) {
     let file = |extension: &str| client.folder.join(format!("{}.{extension}", client.name));

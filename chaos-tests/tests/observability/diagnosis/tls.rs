@@ -1,8 +1,10 @@
 //! TLS between clients and endpoints, and between nodes and endpoints.
 
 use guideway_chaos_tests::certificate::Certificate;
+use guideway_chaos_tests::command_line::CommandLine;
 use guideway_chaos_tests::tls_server::TlsServer;
-use guideway_chaos_tests::{Endpoint, manifest};
+use guideway_chaos_tests::trouble::{Behaviour, FaultyServer};
+use guideway_chaos_tests::{Endpoint, manifest, wait};
 use serde_json::json;
 
 use super::case::{
@@ -86,6 +88,54 @@ fn tls_and_sni_mismatches_are_diagnosed() {
     apply_certificate(&cluster, &certificate);
     configure(&cluster, &setup.cases);
     assert_diagnosed(&cluster, &kubectl, &setup.cases);
+}
+
+#[test]
+fn endpoints_that_hang_up_fail_the_status_check_and_a_scanner_does_not() {
+    let (cluster, kubectl) = start();
+    let cli = CommandLine::new(cluster.kubeconfig());
+    let hanging = FaultyServer::start(cluster.addresses().endpoint(0), Behaviour::HangsUp);
+    apply_certificate(&cluster, &Certificate::make(cluster.directory(), NAME));
+    let mut setup = Cases::of(&cluster);
+    setup.add(
+        "scanned",
+        "TLS",
+        hanging.address(),
+        (clients::tls_with_unknown_sni, "UnknownServerName"),
+    );
+    setup.add("passed", "TLS", hanging.address(), (clients::https, "EndpointHangsUp"));
+    setup.add(
+        "terminated",
+        TERMINATE,
+        hanging.address(),
+        (clients::https, "EndpointHangsUp"),
+    );
+    configure(&cluster, &setup.cases);
+    assert_diagnosed(&cluster, &kubectl, &setup.cases[..1]);
+    let status = cli.must("status --check").out;
+    assert!(
+        status.contains("Warning:") && status.contains("UnknownServerName"),
+        "{status}"
+    );
+
+    assert_diagnosed(&cluster, &kubectl, &setup.cases[1..]);
+    cli.fails(1, "status --check", "problems found");
+    let scanned = clients::Client::of(&cluster, 0, 0, setup.cases[0].port);
+    wait::until("the scanner does not hide the endpoint's fault", || {
+        clients::tls_with_unknown_sni(&scanned);
+        clients::https(&scanned);
+        clients::https(&scanned);
+        let problems = cli.json("problems -A")["items"].take();
+        let own = problems
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter(|problem| problem["object"]["name"] == "scanned");
+        let reasons = Vec::from_iter(own.map(|problem| &problem["reason"]));
+        (reasons == ["EndpointHangsUp", "UnknownServerName"])
+            .then_some(())
+            .ok_or_else(|| problems.to_string())
+    });
 }
 
 #[test]

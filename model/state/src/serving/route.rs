@@ -61,6 +61,9 @@ pub(super) fn route_problems_at(state: &State, key: &ObjectKey, now: UnixMillis)
             ..Problem::degraded(&condition.reason, explain::route(state, &route, condition))
         });
     }
+    if !problems.is_empty() && problems.iter().all(Problem::may_be_harmless) {
+        problems.extend(of_further_findings(state, key));
+    }
     problems.extend(certificates::problem(state, key, now.into()));
     problems.sort_by_key(|problem| !problem.is_down);
     problems
@@ -225,6 +228,27 @@ fn of_refusing_endpoints(state: &State, key: &ObjectKey) -> Option<Problem> {
     Some(Problem {
         is_observed: true,
         ..Problem::down(cause.reason(), Explanation::new(text, wording::advice(state, cause)))
+    })
+}
+
+/// A route's condition has only its first cause, and a scanner must not hide that the endpoints fail.
+fn of_further_findings(state: &State, key: &ObjectKey) -> Option<Problem> {
+    let subjects = subjects(state, key);
+    let nodes = state.serving_nodes().filter(|(_, node)| node.live);
+    let found = nodes.flat_map(|(_, node)| subjects.iter().filter_map(|subject| node.findings.get(subject)));
+    let mut findings = Vec::from_iter(found.flatten());
+    let causes = findings.iter().map(|finding| finding.cause);
+    let cause = causes
+        .filter(|cause| Cause::ALL.contains(cause) && !cause.is_of_strangers())
+        .min()?;
+    findings.retain(|finding| finding.cause == cause);
+    let endpoints = Vec::from_iter(BTreeSet::from_iter(
+        findings.iter().filter_map(|finding| finding.endpoint),
+    ));
+    let text = summarize(&findings, &enumerate(&endpoints, ", "));
+    Some(Problem {
+        is_observed: true,
+        ..Problem::degraded(cause.reason(), Explanation::new(text, wording::advice(state, cause)))
     })
 }
 
