@@ -295,7 +295,7 @@ async fn role_bindings_are_restored_and_tokens_are_not() {
     .await;
 
     let done = rollback(&root, json!({"toRevision": 2})).await.expect(201);
-    assert_eq!(done["status"]["skipped"].as_array().map(Vec::len), Some(1), "{done}");
+    assert_eq!(done["status"]["skipped"], json!([]), "{done}");
     jane.get(REVISIONS).await.expect(401);
     let left = root.get(BINDINGS).await.expect(200)["items"].clone();
     let subjects = left

@@ -44,7 +44,8 @@ async fn play(steps: Vec<(Operation, bool)>) {
     let new = cluster.in_force();
     for (operation, undoes) in steps {
         let (settings, objects, revision) = (cluster.in_force(), cluster.objects(), cluster.latest_revision());
-        if undoes {
+        // A Drain makes no revision.
+        if undoes && !matches!(operation, Operation::Drain(..)) {
             operation.run(&cluster).await;
             if cluster.latest_revision() > revision {
                 cluster.undo().await;

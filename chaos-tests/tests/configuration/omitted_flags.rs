@@ -1,6 +1,7 @@
 //! Promise: a command that updates keeps the stored values of the flags that it omits, `--reset` returns them to their
-//! defaults, and each command is one revision.
+//! defaults, and each command is one write.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use guideway_chaos_tests::command_line::CommandLine;
@@ -41,6 +42,35 @@ impl Site {
         let before = count();
         self.cli.must(line);
         assert_eq!(count() - before, revisions, "{line}");
+    }
+
+    /// Runs an operation, which must make no revision, and this many writes to the cluster's log.
+    fn operate(&self, writes: usize, line: &str) {
+        let count = || {
+            // The audit log is written in order, so once it has this write it has the earlier ones.
+            let marker = self
+                .node
+                .api()
+                .apply(&manifest::config_map("marker", &self.addresses.free_port().to_string()));
+            let version = marker["metadata"]["resourceVersion"]
+                .as_str()
+                .expect("a version")
+                .to_owned();
+            wait::until("the audit log has the marker", || {
+                let records = self.node.api().list("/apis/guideway.dev/v1alpha1/auditrecords", 500)?;
+                let (markers, others): (Vec<_>, Vec<_>) = records.iter().partition(|record| record["name"] == "marker");
+                let indexes = BTreeSet::from_iter(others.iter().filter_map(|record| record["index"].as_u64()));
+                let is_current = markers
+                    .iter()
+                    .any(|record| record["after"].as_u64() == version.parse().ok());
+                is_current
+                    .then_some(indexes.len())
+                    .ok_or_else(|| format!("{markers:?}"))
+            })
+        };
+        let before = count();
+        self.run(0, line);
+        assert_eq!(count() - before, writes, "{line}");
     }
 
     fn spec(&self, object: &str) -> Value {
@@ -169,30 +199,33 @@ fn ban_keeps_its_end_and_gateways() {
 }
 
 #[test]
-fn drain_keeps_its_deadline_and_undrain_is_one_revision() {
+fn drain_keeps_its_deadline_and_undrain_is_one_write() {
     let site = Site::start();
     let endpoint = site.unused(0);
     site.node.api().apply(&manifest::backend("db", &[endpoint]));
     let drain = format!("drain {endpoint} --no-wait");
-    site.run(1, &format!("{drain} --close-after 1h --rate 7"));
+    site.operate(1, &format!("{drain} --close-after 1h --rate 7"));
+    let stored = || site.cli.json("drains")["items"][0]["spec"].take();
+    let before = stored();
     site.run(0, &drain);
-    site.run(1, &format!("{drain} --reset close-after"));
-    let spec = site.cli.json("drains")["items"][0]["spec"].take();
+    assert_eq!(stored(), before);
+    site.operate(1, &format!("{drain} --reset close-after"));
+    let spec = stored();
     assert!(
         spec["deadline"].is_null() && spec["pace"]["sessionsPerSecond"] == 7,
         "{spec}"
     );
     site.node.api().apply(&manifest::drain("second", endpoint));
-    site.run(1, &format!("undrain {endpoint} --no-wait"));
+    site.operate(1, &format!("undrain {endpoint} --no-wait"));
     assert!(site.cli.names("drains").is_empty());
 }
 
 #[test]
-fn token_revoke_is_one_revision() {
+fn token_revoke_is_one_write() {
     let site = Site::start();
-    site.run(1, "token create jane --role view");
-    site.run(1, "token create joe --role edit -n default");
+    site.operate(1, "token create jane --role view");
+    site.operate(1, "token create joe --role edit -n default");
     let ids = site.cli.names("apitokens").join(" ").replace("apitoken/", "");
-    site.run(1, &format!("token revoke {ids}"));
+    site.operate(1, &format!("token revoke {ids}"));
     site.cli.fails(6, &format!("token revoke {ids}"), "no such token");
 }

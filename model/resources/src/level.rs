@@ -140,3 +140,6 @@ pub const FULL_SERVERS: u32 = 12;
 
 /// Introduced stored ExposedServices, which own their parts.
 pub const STORED_SERVICES: u32 = 12;
+
+/// Introduced changes that are checked at their commit. From this level on, Drains, API tokens and their role bindings make no revision.
+pub const CHECKED_CHANGES: u32 = 12;

@@ -16,7 +16,7 @@ use guideway_resources::kind::Kind;
 use guideway_resources::meta::UnixMillis;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey, spec_equal};
-use guideway_resources::resource::{Blob, Secret};
+use guideway_resources::resource::{Blob, Secret, SubjectKind};
 use imbl::Vector;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -103,6 +103,12 @@ impl Revision {
     /// Its length as JSON.
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Whether it deletes a Backend.
+    pub fn deletes_backend(&self) -> bool {
+        let mut changes = self.changes.iter();
+        changes.any(|change| change.key.kind == Kind::Backend && change.action == Action::Deleted)
     }
 
     /// The index of an object in `changes`.
@@ -264,6 +270,32 @@ pub fn is_recorded(object: &Object) -> bool {
     !matches!(object.kind(), Kind::Ban | Kind::Rebalance)
         && !is_generated(object)
         && !object.meta().labels.contains_key(MIRROR_LABEL)
+}
+
+/// Whether one write changes an object that no rollback touches: a Drain, an API token or the binding of one. The exception is a Drain that
+/// goes with its Backend, because undoing that must not send traffic to a drained server.
+pub fn is_operation(key: &ObjectKey, [before, after]: [Option<&Object>; 2], deletes_backend: bool) -> bool {
+    match key.kind {
+        Kind::Drain => !(deletes_backend && before.is_some()),
+        Kind::ApiToken => true,
+        Kind::RoleBinding | Kind::ClusterRoleBinding => {
+            key.name.starts_with("token-") && before.into_iter().chain(after).all(binds_only_its_token)
+        }
+        _ => false,
+    }
+}
+
+/// Whether an object is a binding as `guideway token create --role` makes it. Its label is no evidence, because any writer can set that.
+pub fn binds_only_its_token(object: &Object) -> bool {
+    let subjects = match object {
+        Object::RoleBinding(binding) => &binding.subjects,
+        Object::ClusterRoleBinding(binding) => &binding.subjects,
+        _ => return false,
+    };
+    match (object.meta().name.strip_prefix("token-"), subjects.as_slice()) {
+        (Some(id), [subject]) => subject.kind == SubjectKind::Group && subject.name == format!("token:{id}"),
+        _ => false,
+    }
 }
 
 /// Whether the cluster writes an object itself.

@@ -9,12 +9,12 @@ use guideway_client::{Client, RequestError, discovery};
 use guideway_resources::object::FieldValidation;
 use guideway_resources::{Kind, Object, parts};
 use guideway_state::built_in_roles::{ADDED_ROLES, BUILT_IN_ROLES};
-use guideway_state::history::is_recorded;
+use guideway_state::history::{binds_only_its_token, is_recorded};
 use guideway_wire::object_head::{HeadMetadata, ObjectHead};
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
-use crate::{tenant, tokens};
+use crate::tenant;
 
 /// The kinds that come first, in this order, because others need them when they are written.
 const FIRST: [Kind; 8] = [
@@ -147,9 +147,9 @@ fn mark_tenancy(entries: &mut [Entry]) {
 }
 
 /// A warning about the kinds that the user may not list, except the credentials that the scope leaves out anyway.
-pub(super) fn unreadable_warning(entries: &[Entry]) -> Option<String> {
+pub(super) fn unreadable_warning<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> Option<String> {
     let unreadable = entries
-        .iter()
+        .into_iter()
         .filter(|entry| entry.class == Class::Unreadable && !is_credential(entry.kind));
     let kinds = Vec::from_iter(unreadable.map(|entry| entry.kind.info().plural)).join(", ");
     (!kinds.is_empty()).then(|| format!("left out {kinds}: you may not list them"))
@@ -174,7 +174,7 @@ impl Entry {
         let decoded = (kind != Kind::ExposedService).then(|| decode(kind, &object)).flatten();
         let is_part = is_part(&object);
         let is_derived = is_built_in(kind, &object) || decoded.as_ref().is_some_and(|decoded| !is_recorded(decoded));
-        let is_credential = is_credential(kind) || decoded.as_ref().is_some_and(tokens::binds_only_its_token);
+        let is_credential = is_credential(kind) || decoded.as_ref().is_some_and(binds_only_its_token);
         let metadata = ObjectHead::of(&object).metadata;
         let manifest = without_server_fields(object);
         let class = match kind {

@@ -17,7 +17,6 @@ use guideway_resources::meta::{Timestamp, UnixMillis};
 use guideway_resources::resource::ApiToken;
 use guideway_system::text::{columns, stdout};
 
-pub(crate) use self::binding::binds_only_its_token;
 use crate::format::{Output, OutputArg};
 
 /// How long one request may take.

@@ -9,8 +9,9 @@ use guideway_resources::sealing::{self, Sealer};
 use guideway_resources::validation::{Cause, CauseReason};
 use guideway_resources::{Kind, Object, ObjectKey};
 use guideway_state::command::Part;
-use guideway_state::history::{Action, ObjectChange, is_generated, is_recorded, originals};
+use guideway_state::history::{Action, ObjectChange, Revision, is_generated, is_operation, is_recorded, originals};
 use guideway_state::{Command, State};
+use guideway_status::condition::enumerate;
 use uuid::Uuid;
 
 use crate::auth::authorization;
@@ -23,6 +24,8 @@ use crate::resources::types::revision::RollbackStatus;
 
 /// Objects in one rollback, in which the parts of a service count in its place; a larger one is refused with 422. Every node applies them while other writes wait.
 const MAX_OBJECTS: usize = 15_000;
+
+const HIDDEN_REVISIONS: &str = "revisions that you may not read are not undone";
 
 /// The revision numbers in a Rollback's `spec`.
 #[derive(Clone, Copy)]
@@ -79,7 +82,8 @@ pub(super) fn plan(
             "revision {only} is not in the history, or you may not read it"
         )));
     }
-    let to = request.to.or(request.only.unwrap_or(latest).checked_sub(1));
+    let undone = (request.only).or_else(|| latest_of_configuration(state, &mut visibility));
+    let to = request.to.or(undone.and_then(|number| number.checked_sub(1)));
     let to = to.ok_or_else(|| invalid("the history has no change that you may read".to_owned()))?;
     let kept = state.history().restorable();
     if !kept.contains(&to) {
@@ -105,7 +109,10 @@ pub(super) fn plan(
         let current = state.get(key).map(|object| decrypted_if_possible(object, sealer));
         if key.kind == Kind::Namespace && original.is_none() && keeps_objects(state, &key.name, &wanted) {
             plan.skip(key, "it contains objects that this rollback does not delete");
-        } else if matches!(&original, Some(Object::Ban(ban)) if current.is_some() || ban.has_expired(now)) {
+        } else if original
+            .as_ref()
+            .is_some_and(|original| is_obsolete(original, current.is_some(), now))
+        {
             plan.skip(key, "it has ended, or was created again");
         } else if let Some(status) = original
             .as_ref()
@@ -121,11 +128,49 @@ pub(super) fn plan(
             )));
         }
     }
+    plan.check_does_something()?;
     without_parts(&mut plan.status.changes);
     Ok(plan)
 }
 
+/// The last revision in which the caller sees more than operations.
+fn latest_of_configuration<'a>(state: &'a State, visibility: &mut Visibility<'a>) -> Option<u64> {
+    let mut revisions = state.history().revisions().rev();
+    let found =
+        revisions.find(|revision| !without_operations(state, revision, visibility.changes(revision)).is_empty());
+    found.map(|revision| revision.number)
+}
+
+/// Revisions from before level 12 have operations too.
+fn without_operations<'a>(
+    state: &State,
+    revision: &Revision,
+    mut changes: Vec<&'a ObjectChange>,
+) -> Vec<&'a ObjectChange> {
+    let deletes_backend = revision.deletes_backend();
+    changes.retain(|change| {
+        !is_operation(
+            &change.key,
+            [change.before.as_ref(), state.get(&change.key)],
+            deletes_backend,
+        )
+    });
+    changes
+}
+
 impl Plan {
+    /// A rollback that skips every object must not report success.
+    fn check_does_something(&self) -> Result<(), Status> {
+        let skipped = Vec::from_iter(self.status.skipped.iter().filter(|note| *note != HIDDEN_REVISIONS));
+        if self.steps.is_empty() && !skipped.is_empty() {
+            return Err(Status::collision(format!(
+                "nothing can be rolled back: {}",
+                enumerate(&skipped, "; ")
+            )));
+        }
+        Ok(())
+    }
+
     /// The objects that the undone revisions changed. A revision is undone as a whole or not at all, except that `only`
     /// leaves the objects that later revisions have changed again.
     fn undone<'a>(
@@ -155,11 +200,10 @@ impl Plan {
                 )));
             }
             has_hidden |= visible.is_empty();
-            changes.extend(visible);
+            changes.extend(without_operations(state, revision, visible));
         }
         if has_hidden {
-            let note = "revisions that you may not read are not undone";
-            self.status.skipped.push(note.to_owned());
+            self.status.skipped.push(HIDDEN_REVISIONS.to_owned());
         }
         Ok(originals(changes.into_iter()))
     }
@@ -167,9 +211,6 @@ impl Plan {
     fn restore(&mut self, key: &ObjectKey, current: Option<&Object>, original: Option<Object>) {
         if Action::between(current, original.as_ref()).is_none() {
             return;
-        }
-        if key.kind == Kind::ApiToken {
-            return self.skip(key, "a rollback neither restores nor revokes tokens");
         }
         if current.is_some_and(|current| !is_recorded(current)) {
             return self.skip(key, "it is now generated, or mirrored from Kubernetes");
@@ -185,6 +226,15 @@ impl Plan {
 
     fn skip(&mut self, key: &ObjectKey, reason: &str) {
         self.status.skipped.push(format!("{key}: {reason}"));
+    }
+}
+
+/// Whether a Ban or a Drain that was deleted with its service is not to be restored.
+fn is_obsolete(original: &Object, exists: bool, now: UnixMillis) -> bool {
+    match original {
+        Object::Ban(ban) => exists || ban.has_expired(now),
+        Object::Drain(_) => exists,
+        _ => false,
     }
 }
 

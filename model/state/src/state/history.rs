@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use guideway_resources::object::{Object, ObjectKey};
-use guideway_resources::{level, parts};
+use guideway_resources::{Kind, level, parts};
 
 use super::batch::Batch;
 use super::changes::json_bytes;
 use super::{State, subresources};
-use crate::history::{Action, Author, History, ObjectChange, Revision, is_recorded};
+use crate::history::{Action, Author, History, ObjectChange, Revision, is_operation, is_recorded};
 
 /// Objects that a truncated revision names.
 const TRUNCATED_CHANGES: usize = 1000;
@@ -21,9 +21,13 @@ impl State {
 
     /// Adds a revision if a command has changed the configuration.
     pub(super) fn record_revision(&mut self, batch: &Batch, author: Author, rollback_to: Option<u64>) {
+        let deletes_backend = self.has_deleted_backend(batch);
         let changes = batch.originals().filter_map(|(key, before)| {
             let after = self.objects.get(key);
             if !before.into_iter().chain(after).all(is_recorded) && !self.is_ban_of_deleted_gateway(batch, key) {
+                return None;
+            }
+            if self.level >= level::CHECKED_CHANGES && is_operation(key, [before, after], deletes_backend) {
                 return None;
             }
             Some(ObjectChange {
@@ -57,6 +61,11 @@ impl State {
             revision.bytes = json_bytes(&revision);
         }
         self.history.push(Arc::new(revision));
+    }
+
+    pub(super) fn has_deleted_backend(&self, batch: &Batch) -> bool {
+        let mut originals = batch.originals();
+        originals.any(|(key, before)| key.kind == Kind::Backend && before.is_some() && !self.objects.contains_key(key))
     }
 
     /// The name of the service that owns both versions of an object, if the batch has changed that service too.

@@ -6,7 +6,6 @@
 use guideway_client::list::{DEFAULT_LIMIT, Selectors, list};
 use guideway_client::tokens::TokenRecord;
 use guideway_client::{Client, RequestError};
-use guideway_resources::Object;
 use guideway_resources::meta::ObjectMeta;
 use guideway_resources::resource::{
     ClusterRoleBinding, RBAC_GROUP, RoleBinding, RoleKind, RoleRef, Subject, SubjectKind,
@@ -73,19 +72,6 @@ pub(super) fn with_role(
         }),
     };
     [token.manifest(), binding]
-}
-
-/// Whether an object is a binding as [`with_role`] makes it. The label is no evidence, because any writer can set it.
-pub(crate) fn binds_only_its_token(object: &Object) -> bool {
-    let subjects = match object {
-        Object::RoleBinding(binding) => &binding.subjects,
-        Object::ClusterRoleBinding(binding) => &binding.subjects,
-        _ => return false,
-    };
-    match (object.meta().name.strip_prefix("token-"), subjects.as_slice()) {
-        (Some(id), [subject]) => subject.kind == SubjectKind::Group && subject.name == format!("token:{id}"),
-        _ => false,
-    }
 }
 
 /// References to the bindings of a token that the user may list.

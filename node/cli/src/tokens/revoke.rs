@@ -13,7 +13,7 @@ use crate::manifest;
 /// The IDs that were revoked, and those that do not exist.
 type Revoked = (Vec<String>, Vec<String>);
 
-/// Revokes tokens in one revision if possible. A binding that the user may not delete must not keep a token valid.
+/// Revokes tokens in one write if possible. A binding that the user may not delete must not keep a token valid.
 pub(super) async fn revoke(client: &Client, mut ids: Vec<String>) -> Result<Revoked, RequestError> {
     let mut seen = BTreeSet::new();
     ids.retain(|id| seen.insert(id.clone()));

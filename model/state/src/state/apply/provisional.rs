@@ -1,15 +1,18 @@
 //! Writes that await confirmation, and their rollback at the deadline.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use guideway_resources::kind::Kind;
 use guideway_resources::level;
 use guideway_resources::meta::Uid;
-use guideway_resources::object::{Object, validate_update};
+use guideway_resources::object::{Object, ObjectKey, validate_update};
 
 use super::Effect;
 use crate::command::{Command, Part};
-use crate::history::{Action, Author, ObjectChange, Safeguards, Unconfirmed, is_generated, rollback_rank};
+use crate::history::{
+    Action, Author, ObjectChange, Safeguards, Unconfirmed, is_generated, is_operation, rollback_rank,
+};
 use crate::outcome::Refusal;
 use crate::state::State;
 use crate::state::batch::Batch;
@@ -47,12 +50,15 @@ impl State {
     }
 
     fn check_reversible(&self, next: &State, batch: &Batch) -> Result<(), Refusal> {
+        let deletes_backend = next.has_deleted_backend(batch);
         for (key, before) in batch.originals() {
             let Some(action) = Action::between(before, next.get(key)) else {
                 continue;
             };
             // Access that came back by itself could be hidden from an administrator who wants to revoke it.
             let grants_access = matches!(key.kind, Kind::ApiToken | Kind::RoleBinding | Kind::ClusterRoleBinding);
+            let is_unrecorded =
+                self.level >= level::CHECKED_CHANGES && is_operation(key, [before, next.get(key)], deletes_backend);
             let verb = if self.level < level::COMMANDS_IN_MESSAGES {
                 "run"
             } else {
@@ -64,6 +70,10 @@ impl State {
                      rollback --only {number}`"
                 ),
                 None if next.is_ban_of_deleted_gateway(batch, key) => continue,
+                None if is_unrecorded => {
+                    "an automatic rollback does not undo Drains, tokens or their role bindings; change it without confirmWithin"
+                        .to_owned()
+                }
                 None if key.kind == Kind::OidcProvider && action != Action::Created => {
                     "an automatic rollback does not restore OIDCProviders; change it without confirmWithin".to_owned()
                 }
@@ -97,7 +107,7 @@ impl State {
         Ok(())
     }
 
-    /// Restores every object that it can, because one refusal must not keep a service down. The others stay pending, with the error.
+    /// Restores every object and every whole service that it can, because one refusal must not keep a service down. The others stay pending, with the error.
     pub(super) fn roll_back(&mut self, batch: &mut Batch, number: u64) {
         let pending = self.history.unconfirmed.get(number).cloned();
         let Some(mut pending) = pending.filter(|pending| pending.deadline <= self.time && pending.failure.is_none())
@@ -106,16 +116,17 @@ impl State {
         };
         self.history.unconfirmed.confirm(number);
         let changes = &mut Arc::make_mut(&mut pending.revision).changes;
-        changes.sort_by_key(|change| rollback_rank(change.key.kind, change.before.is_none()));
+        let mut units = in_units(std::mem::take(changes));
         for _ in 0..PASSES {
             pending.failure = None;
-            changes.retain(|change| {
-                let result = self.restore(batch, change, number);
+            units.retain(|unit| {
+                let result = self.restore_all(batch, unit, number);
                 result
                     .map_err(|refusal| pending.failure = Some(refusal.to_string()))
                     .is_err()
             });
         }
+        changes.extend(units.into_iter().flatten());
         changes.sort_by(|one, other| one.key.cmp(&other.key));
         let author = Author {
             user: AUTHOR.to_owned(),
@@ -128,12 +139,26 @@ impl State {
         }
     }
 
+    /// Restores all of these objects or none.
+    fn restore_all(&mut self, batch: &mut Batch, unit: &[ObjectChange], number: u64) -> Result<(), Refusal> {
+        if let [only] = unit {
+            return self.restore(batch, only, number);
+        }
+        let (mut next, mut own) = (self.clone(), Batch::default());
+        unit.iter()
+            .try_for_each(|change| next.restore(&mut own, change, number))?;
+        *self = next;
+        batch.absorb(own);
+        Ok(())
+    }
+
     fn restore(&mut self, batch: &mut Batch, change: &ObjectChange, number: u64) -> Result<(), Refusal> {
         let (key, expected, uid) = (change.key.clone(), None, None);
         let commands = match (self.get(&key), change.before.clone()) {
             // A rollback never replaces a certificate from ACME with an older one.
             (Some(current), _) if current.is_acme_secret() => return Ok(()),
             (current, Some(Object::Ban(ban))) if current.is_some() || ban.has_expired(self.time) => return Ok(()),
+            (Some(_), Some(Object::Drain(_))) if self.level >= level::CHECKED_CHANGES => return Ok(()),
             (Some(current), Some(object)) if validate_update(current, &object).is_empty() => vec![Command::Replace {
                 object,
                 part: Part::Main,
@@ -163,6 +188,25 @@ impl State {
         let contents = self.contents_of(namespace);
         !contents.iter().filter_map(|key| self.get(key)).all(is_generated)
     }
+}
+
+/// The changes in the order of a rollback, with those of a service's parts beside that of the service.
+fn in_units(mut changes: Vec<ObjectChange>) -> Vec<Vec<ObjectChange>> {
+    let rank = |change: &ObjectChange| rollback_rank(change.key.kind, change.before.is_none());
+    changes.sort_by_key(rank);
+    let mut parts = BTreeMap::<ObjectKey, Vec<ObjectChange>>::new();
+    for part in changes.extract_if(.., |change| change.part_of.is_some()) {
+        parts.entry(part.subject()).or_default().push(part);
+    }
+    let mut units = Vec::new();
+    for change in changes {
+        let mut unit = parts.remove(&change.key).unwrap_or_default();
+        unit.push(change);
+        unit.sort_by_key(rank);
+        units.push(unit);
+    }
+    units.extend(parts.into_values());
+    units
 }
 
 /// The old UID with the revision's number as its last group. A Secret keeps its UID, to which its ciphertext is bound.
