@@ -20,6 +20,8 @@ use std::time::Duration;
 
 use guideway_log_file::{Limits, LogFile, Readers};
 use guideway_state::admin_request::AdminRequest;
+use guideway_state::history::{PendingRevision, Revision};
+use guideway_status::condition::enumerate;
 use tokio::sync::mpsc;
 
 use self::quota::Quota;
@@ -198,9 +200,19 @@ impl AuditLog {
         Ok(Box::new(move |request| slot.write(Record::of_admin_request(&request))))
     }
 
-    /// Logs that this node has rolled back a revision that was not confirmed. `failure` says why that was not done in full.
-    pub async fn log_rollback(&self, revision: u64, objects: &str, index: u64, failure: Option<String>) {
-        self.log(Record::of_rollback(revision, objects, index, failure)).await;
+    /// Logs that this node has rolled back a revision that was not confirmed. `left` is what it could not restore.
+    /// Each restored object gets an entry too, as in a user's rollback.
+    pub async fn log_rollback(&self, revision: &Revision, index: u64, left: Option<&PendingRevision>) {
+        let changes = Vec::from_iter(revision.changes.iter().filter(|change| change.part_of.is_none()));
+        let objects = enumerate(&Vec::from_iter(changes.iter().map(|change| &change.key)), ", ");
+        let failure = left.and_then(|left| left.failure.clone());
+        self.log(Record::of_rollback(revision.number, &objects, index, failure))
+            .await;
+        for change in changes {
+            if left.is_none_or(|left| left.revision.position_of(&change.key).is_none()) {
+                self.log(Record::of_restored(revision.number, change, index)).await;
+            }
+        }
     }
 
     /// Logs a rejected request. If the queue stays full, the entry is dropped and counted.

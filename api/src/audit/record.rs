@@ -4,10 +4,11 @@ use std::net::SocketAddr;
 
 use axum::http::StatusCode;
 use guideway_state::admin_request::AdminRequest;
+use guideway_state::history::{Action, ObjectChange};
 
 use super::entry::{AuditEntry, EntryOutcome, EntryType};
 use super::rate_limit::{CallerKey, MAX_LINES, MAX_LINES_PER_CALLER};
-use crate::catalog::Verb;
+use crate::catalog::{Resource, Verb};
 use crate::http::client_address::limit_key;
 use crate::http::clock::now;
 use crate::http::status::Status;
@@ -100,6 +101,21 @@ impl Record {
             failure
                 .unwrap_or_else(|| format!("revision {revision} was not confirmed in time; it had changed {objects}")),
         );
+        record
+    }
+
+    /// The entry for an object that such a rollback has restored.
+    pub(super) fn of_restored(revision: u64, change: &ObjectChange, index: u64) -> Record {
+        let verb = match change.action {
+            Action::Created => Verb::Delete,
+            Action::Configured => Verb::Update,
+            Action::Deleted => Verb::Create,
+        };
+        let mut record = Record::of_rollback(revision, &change.key.to_string(), index, None);
+        record.entry.verb = text(verb.as_str());
+        record.entry.resource = text(Resource::stored(change.key.kind).qualified());
+        record.entry.namespace = Some(change.key.namespace.clone()).filter(|namespace| !namespace.is_empty());
+        record.entry.name = text(change.key.name.as_str());
         record
     }
 

@@ -1,6 +1,7 @@
 //! Rolls back the revisions that are not confirmed in time, while this node leads. The deadlines are in the state, so a new leader
 //! takes over. Dropping the task is safe, because the command is idempotent.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_api::AuditLog;
@@ -14,39 +15,26 @@ const INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) async fn run(consensus: Consensus, audit: AuditLog) {
     let next_due = |applied: &Applied| {
         let pending = applied.state.history().unconfirmed().next_due()?;
-        Some((pending.revision.number, pending.deadline))
+        Some((Arc::clone(&pending.revision), pending.deadline))
     };
     let mut applied = consensus.watch();
     while applied.wait_for(|applied| next_due(applied).is_some()).await.is_ok() {
         let due = next_due(&applied.borrow());
-        if let Some((revision, deadline)) = due
+        if let Some((undone, deadline)) = due
             && deadline <= consensus.time()
             && consensus.status().role == Role::Leader
         {
-            let objects = objects_of(&applied.borrow(), revision);
+            let revision = undone.number;
             match consensus.propose(Command::RollBack { revision }).await {
                 Ok(_) => {
                     tracing::warn!(revision, "change was not confirmed in time; rolling it back");
                     let Applied { index, state, .. } = applied.borrow().clone();
-                    let mut pending = state.history().unconfirmed().pending();
-                    let failure = pending
-                        .find(|pending| pending.revision.number == revision)
-                        .and_then(|pending| pending.failure.clone());
-                    drop(pending);
-                    audit.log_rollback(revision, &objects, index, failure).await;
+                    let left = state.history().unconfirmed().get(revision);
+                    audit.log_rollback(&undone, index, left).await;
                 }
                 Err(error) => tracing::debug!(revision, %error, "failed to roll back an unconfirmed change; retrying"),
             }
         }
         tokio::time::sleep(INTERVAL).await;
     }
-}
-
-/// The objects that an unconfirmed revision has changed.
-fn objects_of(applied: &Applied, revision: u64) -> String {
-    let pending = applied.state.history().unconfirmed().pending();
-    let changes = pending
-        .filter(|pending| pending.revision.number == revision)
-        .flat_map(|pending| &pending.revision.changes);
-    guideway_status::condition::enumerate(&Vec::from_iter(changes.map(|change| &change.key)), ", ")
 }
