@@ -2,8 +2,8 @@
 //!
 //! A request waits on this node's copy of the state, so it outlasts a change of the leader. Repeating it changes nothing.
 
-use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +14,8 @@ use guideway_resources::duration;
 use guideway_resources::object::FieldValidation;
 use guideway_resources::resource::{Drain, DrainPhase, Drained};
 use guideway_state::State;
+use guideway_state::state::ServerEndpoint;
+use guideway_status::condition::enumerate;
 use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -149,6 +151,7 @@ async fn change(
     let mut spec = ChangeSetSpec::default();
     match verb {
         Verb::Update => {
+            check_is_one_machine(target.name(), &endpoints)?;
             spec.objects = json!(manifests(&state, target, options, &drains)?);
             spec.replace = json!(true);
         }
@@ -163,6 +166,31 @@ async fn change(
     let (_, warnings) =
         change_sets::submit(server, target, parameters, &set.named_by_kind().already_authorized()).await?;
     Ok(warnings)
+}
+
+/// Teams choose their servers' names, so one name in two namespaces is one machine only if they share an address.
+fn check_is_one_machine(name: &str, endpoints: &[ServerEndpoint<'_>]) -> Result<(), Status> {
+    let mut addresses = BTreeMap::<&str, BTreeSet<IpAddr>>::new();
+    // A host name or an address means the same everywhere.
+    for endpoint in endpoints.iter().filter(|endpoint| endpoint.name == Some(name)) {
+        addresses
+            .entry(endpoint.namespace())
+            .or_default()
+            .insert(endpoint.address.ip());
+    }
+    if addresses
+        .values()
+        .all(|one| addresses.values().all(|other| !one.is_disjoint(other)))
+    {
+        return Ok(());
+    }
+    let machines = addresses
+        .iter()
+        .filter_map(|(namespace, ips)| Some(format!("{} in namespace {namespace}", ips.first()?)));
+    Err(Status::collision(format!(
+        "server {name:?} is {}; name the namespace with -n, or drain the machine by its IP address",
+        enumerate(&Vec::from_iter(machines), " and ")
+    )))
 }
 
 /// The Drains that a request changes. One of all namespaces also has those of single namespaces and of single endpoints.
