@@ -46,6 +46,7 @@ fn created_tenant_is_isolated() {
     let endpoints = site.addresses.endpoint(0);
     let bank = site.tenant("bank", &format!(" --endpoints {endpoints} --max-flows 4"));
     limits_are_read_only(&shop);
+    status_and_prune_keep_to_the_namespace(&shop);
     addresses_of_others_are_refused(&shop, &bank);
     loopback_is_unreachable(&shop);
     flows_are_limited(&bank);
@@ -66,6 +67,13 @@ fn limits_are_read_only(shop: &Tenant<'_>) {
         let policy = manifest::backend_traffic_policy("p", "TCPRoute", "r", json!({"forwarding": {"mode": mode}}));
         shop.is_refused(&policy, &format!("does not allow forwarding mode {mode}"));
     }
+}
+
+fn status_and_prune_keep_to_the_namespace(shop: &Tenant<'_>) {
+    let status = shop.command.must("status --check").out;
+    assert!(status.starts_with("Your namespaces: shop\n"), "{status}");
+    let line = shop.apply_line(&manifest::config_map("settings", "value"));
+    assert_eq!(shop.command.must(&format!("{line} --prune")).err, "");
 }
 
 fn addresses_of_others_are_refused(shop: &Tenant<'_>, bank: &Tenant<'_>) {
@@ -206,8 +214,10 @@ impl Site {
         assert!(printed.err.contains("no address to listen on"), "{printed:?}");
         assert!(printed.out.contains("kind: ExposurePolicy"), "{printed:?}");
         assert_eq!(site.admin.names("namespaces").len(), 1);
-        let fields = json!({"announce": "None", "sharing": "SameNamespace", "apiAddress": site.floating(7)});
-        api.apply(&manifest::address_pool("tenants", &range(0, 7), fields));
+        let (addresses, own) = (range(0, 7).join(","), site.floating(7));
+        site.admin.must(&format!(
+            "pool create tenants {addresses} --announce None --forwarding Proxy --sharing SameNamespace --api-address {own}"
+        ));
         site
     }
 

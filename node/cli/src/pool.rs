@@ -91,6 +91,9 @@ pub(super) struct CreateArgs {
     /// With --announce Hook: a name from failover.hooks in the nodes' configuration files
     #[arg(long, value_name = "NAME", required_if_eq("announce", "Hook"))]
     hook: Option<String>,
+    /// Who may share an address. Tenants need SameNamespace. Default: AllNamespaces
+    #[arg(long, value_name = "SCOPE", value_parser = ["AllNamespaces", "SameNamespace"])]
+    sharing: Option<String>,
     /// Spread the addresses evenly over the nodes, and put those of one Gateway on different nodes
     #[arg(long, group = "placement")]
     spread: bool,
@@ -178,7 +181,7 @@ async fn create(client: &Client, args: &CreateArgs) -> Result<String, PoolError>
     );
     let spec = json!({
         "addresses": args.addresses, "announce": args.announce, "defaultForwardingMode": args.forwarding, "interface": args.interface,
-        "hook": args.hook, "placement": placement, "apiAddress": args.api_address,
+        "hook": args.hook, "placement": placement, "apiAddress": args.api_address, "sharing": args.sharing,
     });
     let pool = manifest::object(
         "guideway.dev/v1alpha1",

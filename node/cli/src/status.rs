@@ -15,6 +15,7 @@ use guideway_system::text::columns;
 use guideway_wire::node::NodeStaleness as Staleness;
 use guideway_wire::problem::{ProblemBody, ProblemSeverity};
 use guideway_wire::revision::RevisionBody;
+use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -36,6 +37,8 @@ but accepts no changes, calls no hook and closes single-writer routes. Add a thi
 pub(crate) enum StatusError {
     #[error("{0}\nSpecify a running node with --server URL or --config FILE.")]
     Request(#[from] RequestError),
+    #[error("{}", .0.message())]
+    Forbidden(RequestError),
     #[error("{0}")]
     NoLeader(String),
     #[error("problems found: {0}")]
@@ -47,6 +50,9 @@ pub(crate) enum StatusError {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Report {
     server: String,
+    /// The only ones that the user sees. The report then has nothing but their problems.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    namespaces: Vec<String>,
     nodes: Vec<NodeRow>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     addresses: Vec<FloatingAddress>,
@@ -67,7 +73,10 @@ pub(crate) async fn fetch(access: Access) -> Result<Report, StatusError> {
     let client = Client::new(access, REQUEST_TIMEOUT);
     // Both wait for a node that does not respond.
     let (nodes, all_problems) = tokio::join!(nodes(&client), problems::fetch(&client, None));
-    let (nodes, all_problems) = (nodes?, all_problems?);
+    let (nodes, all_problems) = match nodes.and_then(|nodes| Ok((nodes, all_problems?))) {
+        Err(refusal) if refusal.has_status(StatusCode::FORBIDDEN) => return of_own_namespaces(&client, refusal).await,
+        both => both?,
+    };
     // Local state is enough, and it is there also without a quorum, when the status is wanted most.
     let unconfirmed = format!("{GROUP}/revisions?resourceVersion=0&fieldSelector=status.phase%3DAwaitingConfirmation");
     let unconfirmed = client.read::<Page<Value>>(&unconfirmed).await;
@@ -87,10 +96,37 @@ pub(crate) async fn fetch(access: Access) -> Result<Report, StatusError> {
         writers: writers::of_list(backends),
         survival,
         server: client.server().to_owned(),
+        namespaces: Vec::new(),
         nodes,
         addresses,
         unconfirmed_revisions,
     })
+}
+
+/// The report for a user who has roles only in namespaces.
+async fn of_own_namespaces(client: &Client, refusal: RequestError) -> Result<Report, StatusError> {
+    #[derive(Deserialize)]
+    struct Account {
+        #[serde(default)]
+        namespaces: Vec<String>,
+    }
+    let Account { namespaces } = client.read("/sign-in").await?;
+    let mut report = Report {
+        server: client.server().to_owned(),
+        ..Report::default()
+    };
+    for namespace in namespaces {
+        match problems::fetch(client, Some(&namespace)).await {
+            Err(error) if error.has_status(StatusCode::FORBIDDEN) => continue,
+            found => report.all_problems.extend(found?),
+        }
+        report.namespaces.push(namespace);
+    }
+    report.all_problems.sort_by_key(|problem| problem.severity as u8);
+    match report.namespaces.is_empty() {
+        true => Err(StatusError::Forbidden(refusal)),
+        false => Ok(report),
+    }
 }
 
 /// Empty where the user's role does not include the resource.
@@ -133,6 +169,13 @@ impl Report {
 
     /// Text output.
     pub(crate) fn table(&self) -> String {
+        if !self.namespaces.is_empty() {
+            return format!(
+                "Your namespaces: {}\n{}",
+                self.namespaces.join(", "),
+                self.problem_list()
+            );
+        }
         let head = [
             "NAME", "ID", "ROLE", "LIVE", "ADDRESS", "VERSION", "APPLIED", "SESSIONS", "DRIVER", "DRAIN",
         ];

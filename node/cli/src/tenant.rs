@@ -139,7 +139,7 @@ pub(super) async fn execute(client: &Client, task: &Task) -> Result<String, Tena
     }
     if policy.spec.addresses == Some(Vec::new()) {
         client::warn(&[
-            "the tenant has no address to listen on; give an IPAddressPool spec.sharing: SameNamespace, and run this \
+            "the tenant has no address to listen on; use `guideway pool create --sharing SameNamespace`, and run this \
              command again with --pool"
                 .to_owned(),
         ]);

@@ -32,7 +32,12 @@ pub(super) async fn obsolete(
         .await?
         .into_iter()
         .partition(is_obsolete);
-    client::warn(configuration::unreadable_warning(&kept).as_slice());
+    // A team's role bindings are the administrator's, unless its files have some.
+    let is_of_team = |entry: &&Entry| {
+        let is_access = matches!(entry.kind, Kind::Role | Kind::RoleBinding);
+        scope.namespace.is_none() || !is_access || wanted.iter().any(|(kind, _)| *kind == entry.kind)
+    };
+    client::warn(configuration::unreadable_warning(kept.iter().filter(is_of_team)).as_slice());
     // Deleting a Namespace deletes its contents.
     let kept = Vec::from_iter(
         kept.iter()
