@@ -31,8 +31,9 @@
 //! `api` wraps a user's write in `Command::Authored`, and `State::apply` records the objects' previous versions as a revision
 //! (`model/state/src/history.rs`). A rollback turns those into ordinary writes in one command (`src/resources/rollbacks.rs`).
 //!
-//! `model/state/src/serving.rs` decides whether a route serves, for write warnings (`src/rest/losses.rs`), statistics and metrics. `apply
-//! --wait` polls `src/resources/rollouts.rs`, which has each node probe and observe the routes (`node/src/rpc/rollout.rs`). A
+//! `model/state/src/serving.rs` decides whether a route serves, for refusals (`src/rest/commit/check.rs`), write warnings
+//! (`src/rest/losses.rs`), statistics and metrics.
+//! `apply --wait` polls `src/resources/rollouts.rs`, which has each node probe and observe the routes (`node/src/rpc/rollout.rs`). A
 //! `Command::Provisional` stores a deadline, at which the leader has the state machine undo it
 //! (`model/state/src/state/apply/provisional.rs`). `model/state/src/state/last_good.rs` keeps the last usable version of certificates and
 //! CA bundles.

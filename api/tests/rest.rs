@@ -6,6 +6,7 @@ mod audit_records;
 mod backups;
 mod bodies;
 mod change_sets;
+mod checked_changes;
 mod client;
 mod computed_watches;
 mod crud;

@@ -6,6 +6,7 @@ pub(crate) mod expose;
 pub(crate) mod get_delete;
 pub(crate) mod history;
 pub(crate) mod kubectl;
+mod mistakes;
 mod omitted_flags;
 pub(crate) mod rest_api;
 mod routine;

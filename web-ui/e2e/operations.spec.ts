@@ -150,7 +150,7 @@ test("the form exposes a service, and refuses a taken name or port", async ({ pa
   await name.fill("second");
   await page.getByLabel("Port", { exact: true }).fill(`${port}`);
   await page.getByLabel("Endpoints").fill(endpoint);
-  await expect(page.locator("main").getByRole("alert")).toContainText("exposedservice/second:");
+  await expect(page.locator("main").getByRole("alert")).toContainText("ExposedService default/second: spec.ports:");
   await expect(submit).toBeDisabled();
 });
 

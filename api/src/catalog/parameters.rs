@@ -23,7 +23,8 @@ pub(crate) fn of(resource: &Resource, verb: Verb) -> impl Iterator<Item = &'stat
         Source::Computed(Computed::SessionGroup) if selects => &[SESSION, SESSION_GROUPS],
         Source::Computed(Computed::ClosedSession) if selects => &[PERIOD],
         Source::Computed(Computed::TrafficStats) => &[TRAFFIC_STATS],
-        Source::Stored(_) if resource.is_service() && verb.writes() => &[CONFIRM_WITHIN, NAME_FLAGS],
+        Source::Stored(_) if resource.is_service() && verb.writes() => &[CONFIRM_WITHIN, NAME_FLAGS, IGNORE_PROBLEMS],
+        Source::Computed(Computed::ChangeSet) => &[IGNORE_PROBLEMS],
         Source::Computed(Computed::Server) if !selects => &[WAIT],
         Source::Computed(_) | Source::Stored(_) => &[],
     };
@@ -77,6 +78,12 @@ const CONFIRM_WITHIN: &[Parameter] = &[(
     "confirmWithin",
     STRING,
     "The cluster rolls the change back unless a Confirmation follows within this duration.",
+)];
+
+const IGNORE_PROBLEMS: &[Parameter] = &[(
+    "ignoreProblems",
+    BOOLEAN,
+    "Apply a change to ExposedServices even if it is known to break one, or one of them awaits confirmation.",
 )];
 
 const NAME_FLAGS: &[Parameter] = &[(

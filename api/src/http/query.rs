@@ -111,6 +111,8 @@ pub(crate) struct ServiceOptions {
     pub(crate) naming: Naming,
     /// Whether a delete leaves the parts as plain objects.
     pub(crate) orphans: bool,
+    /// `ignoreProblems`
+    pub(crate) ignores_problems: bool,
 }
 
 /// Parses `confirmWithin` into milliseconds.
@@ -299,6 +301,7 @@ impl Parameters {
                 false => Naming::Fields,
             },
             orphans: false,
+            ignores_problems: self.flag("ignoreProblems")?,
         })
     }
 

@@ -92,11 +92,6 @@ impl Caller {
         self.audited.store(true, Ordering::Relaxed);
     }
 
-    /// Undoes [`Caller::set_audited`] after a dry run that is only a step of a real write.
-    pub(crate) fn clear_audited(&self) {
-        self.audited.store(false, Ordering::Relaxed);
-    }
-
     pub(crate) fn is_audited(&self) -> bool {
         self.audited.load(Ordering::Relaxed)
     }

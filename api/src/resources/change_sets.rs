@@ -163,11 +163,13 @@ pub(super) async fn submit(
     let commit = Commit {
         caller: &target.caller,
         dry_run: parameters.dry_run,
-        estimates_impact: true,
         purpose: Purpose::Change {
             confirm_within_ms: set.confirm_within_ms,
         },
-        service: ServiceOptions::default(),
+        service: ServiceOptions {
+            ignores_problems: parameters.service.ignores_problems,
+            ..ServiceOptions::default()
+        },
     };
     let services = Vec::from_iter(set.items.iter().filter(|item| item.is_service()).map(Item::key));
     for attempt in 0..MAX_ATTEMPTS {
@@ -560,7 +562,7 @@ async fn apply(
     // Losses come first, because a response has room for only a few warnings.
     warnings.splice(..0, written.warnings.drain(..));
     let objects = applied_objects(server, &set.items, &written)?;
-    let status = status::of(server, state, (commit, set.takeover.replace), &written, objects).await;
+    let status = status::of(server, state, commit, &written, objects).await;
     Ok((status, warnings))
 }
 

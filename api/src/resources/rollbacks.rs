@@ -59,7 +59,6 @@ pub(crate) async fn create(
         let commit = Commit {
             caller: &target.caller,
             dry_run: parameters.dry_run,
-            estimates_impact: true,
             purpose: Purpose::Rollback((!keeps_later).then_some(status.to_revision)),
             service: ServiceOptions::default(),
         };

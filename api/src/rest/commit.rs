@@ -1,5 +1,6 @@
 //! Commits several writes as one command: those of a ChangeSet or a Rollback, or a service with its parts.
 
+mod check;
 mod plan;
 pub(crate) mod rollout;
 pub(crate) mod status;
@@ -13,6 +14,7 @@ use guideway_state::{Command, Outcome, Refusal, State};
 use guideway_wire::change_set::ApplyResult;
 use serde_json::{Value, json};
 
+use self::check::Check;
 use self::plan::Step;
 use crate::context::Server;
 use crate::http::blocking::blocking;
@@ -36,8 +38,6 @@ pub(crate) const MAX_OBJECTS: usize = 15_000;
 pub(crate) struct Commit<'a> {
     pub(crate) caller: &'a Arc<Caller>,
     pub(crate) dry_run: bool,
-    /// Whether a dry run estimates its impact, for which every node compiles a plan.
-    pub(crate) estimates_impact: bool,
     pub(crate) purpose: Purpose,
     pub(crate) service: ServiceOptions,
 }
@@ -127,17 +127,25 @@ impl Commit<'_> {
 
     async fn propose(self, server: &Server, state: &State, steps: &[Step]) -> Result<Written, Status> {
         let caller = self.caller;
+        let check = Check::begin(self, state, steps)?;
         // The line of a service stands for its parts.
         let audited = steps
             .iter()
             .enumerate()
-            .filter(|(_, step)| !matches!(step.role, Role::Part(_)));
+            .filter(|(_, step)| !matches!(step.role, Role::Part(_)) && step.result != ApplyResult::Unchanged);
         let lines =
             Vec::from_iter(audited.map(|(place, step)| (Planned::of(&step.command, state), &step.target, place)));
         let command = together(steps);
         let _turn = server.queue_write(caller, &command).await;
         let prediction = losses::predict(server, caller, &command).await?;
-        let command = self.authored(command, &prediction.effect);
+        let mut command = self.authored(command, &prediction.effect);
+        if let Some(check) = check {
+            let expected = match prediction.states {
+                Some(states) => check.judge(states, prediction.effect.clone()).await?,
+                None => Vec::new(),
+            };
+            command = check::guarded(state, expected, command);
+        }
         let mut slot = server.admit_audited(caller).await?;
         slot.begin(
             caller,
@@ -174,6 +182,7 @@ impl Commit<'_> {
 
     async fn simulate(self, server: &Server, planned_on: &State, steps: &[Step]) -> Result<Written, Status> {
         self.caller.set_audited();
+        let check = Check::begin(self, planned_on, steps)?;
         let state = server.state(Freshness::Linearizable).await?;
         let mut command = together(steps);
         if self.awaits_confirmation() {
@@ -183,10 +192,10 @@ impl Commit<'_> {
         let mut simulation = DryRun::begin(state, server.cluster.time());
         let objects = objects_of(simulation.outcome(command), steps)?;
         let effect = simulation.effect();
-        let warnings = match self.estimates_impact {
-            true => simulation.warnings(server, self.caller).await?,
-            false => Vec::new(),
-        };
+        if let Some(check) = check {
+            check.judge(simulation.states(), effect.clone()).await?;
+        }
+        let warnings = simulation.warnings(server, self.caller).await?;
         Ok(Written {
             done: results(planned_on, steps, objects),
             effect,

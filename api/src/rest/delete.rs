@@ -217,7 +217,6 @@ async fn delete_together(
     let commit = Commit {
         caller: &target.caller,
         dry_run: options.dry_run,
-        estimates_impact: true,
         purpose: Purpose::Change {
             confirm_within_ms: options.service.confirm_within_ms,
         },

@@ -68,6 +68,11 @@ impl DryRun {
         ChangeEffect::between(&self.before, &self.after)
     }
 
+    /// The states before and after the commands.
+    pub(super) fn states(&self) -> (Arc<State>, Arc<State>) {
+        (Arc::clone(&self.before), Arc::new(State::clone(&self.after)))
+    }
+
     /// Whether the commands can end sessions without changing the plan, as the Drain of a node does.
     pub(super) fn ends_sessions(&self) -> bool {
         ends_sessions(&self.before, &self.after)
@@ -89,7 +94,7 @@ impl DryRun {
     pub(crate) async fn warnings(self, server: &Server, caller: &Caller) -> Result<Vec<String>, Status> {
         let (state, count) = (Arc::clone(&self.before), self.commands.len());
         let (effect, run) = blocking(move || (self.effect(), self)).await?;
-        let mut warnings = [shortened(effect.losses), effect.notes].concat();
+        let mut warnings = [shortened(effect.losses), run.overridden_revisions(), effect.notes].concat();
         let Some((tables, sessions)) = run.impact(server, caller).await? else {
             return Ok(warnings);
         };

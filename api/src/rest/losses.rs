@@ -31,6 +31,8 @@ pub(crate) struct Prediction {
     pub(crate) effect: ChangeEffect,
     /// The losses, the sessions that are closed, and the pending revisions that the write overrides.
     pub(crate) warnings: Vec<String>,
+    /// The states before and after the write; `None` if it would be refused, or cannot stop a route.
+    pub(crate) states: Option<(Arc<State>, Arc<State>)>,
 }
 
 /// Applies a command to a copy of the state. The result is empty if the copy refuses it. An error if the caller's share of the history
@@ -52,6 +54,7 @@ pub(crate) async fn predict(server: &Server, caller: &Caller, command: &Command)
     let Some((run, mut effect)) = simulated else {
         return Ok(Prediction::default());
     };
+    let states = Some(run.states());
     let mut warnings = shortened(effect.losses.clone());
     warnings.extend(run.overridden_revisions());
     warnings.append(&mut effect.notes);
@@ -67,7 +70,11 @@ pub(crate) async fn predict(server: &Server, caller: &Caller, command: &Command)
             Err(_) => warnings.push("the impact on active sessions could not be estimated in time".to_owned()),
         }
     }
-    Ok(Prediction { effect, warnings })
+    Ok(Prediction {
+        effect,
+        warnings,
+        states,
+    })
 }
 
 async fn simulate(

@@ -195,6 +195,14 @@ async fn the_interval_and_the_secret_stay_for_as_long_as_the_check_can_have_them
         .await
         .expect(201);
     patch(&client, "db", json!({"singleWriter": true})).await.expect(422);
+    for name in ["a", "b"] {
+        let secret =
+            json!({"metadata": {"name": name}, "type": "guideway.dev/health-check", "stringData": {"password": "p"}});
+        client
+            .post("/api/v1/namespaces/default/secrets", &secret)
+            .await
+            .expect(201);
+    }
     for (change, expected) in [
         (
             json!({"singleWriter": true, "check": "postgresql", "checkInterval": "5s", "checkSecret": "a"}),

@@ -44,6 +44,9 @@ pub struct ChangeSetStatus {
     /// The routes and addresses that the change stops.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub losses: Vec<String>,
+    /// The losses other than the addresses, ports and hostnames that the change itself removes.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub unintended_losses: Vec<String>,
     /// Number of the new revision; absent for a dry run, or if the configuration is unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,

@@ -101,11 +101,30 @@ fn wait_judges_this_change_and_rolls_a_bad_one_back() {
         let acl = json!({"authorization": {"defaultAction": "Deny", "rules": [rule]}});
         for wrong in [
             manifest::client_traffic_policy("db", "main", acl),
-            gateway(cluster.free_port()),
+            manifest::gateway("db", &[("misspelt", service.port)]),
         ] {
             cli.fails(1, &service.apply(&[wrong], "--rollback-on-failure"), "was rolled back");
             service.wait_for(&[0, 1, 2], "blue");
         }
+
+        let moved = cli.must(&service.apply(&[gateway(cluster.free_port())], "--rollback-on-failure"));
+        assert!(
+            moved.err.contains(&format!("stops serving TCP port {}", service.port)),
+            "{moved:?}"
+        );
+        let problems = cli.json("problems -A")["items"].take();
+        let removed = problems
+            .as_array()
+            .into_iter()
+            .flatten()
+            .find(|problem| problem["reason"] == "FrontendRemoved");
+        assert_eq!(
+            removed.map(|problem| &problem["severity"]),
+            Some(&json!("Warning")),
+            "{problems}"
+        );
+        cli.must("rollback --yes");
+        service.wait_for(&[0, 1, 2], "blue");
     });
     let taken = std::net::TcpListener::bind((cluster.node(2).address, 0)).expect("a port");
     let listeners = [
@@ -174,7 +193,10 @@ fn unconfirmed_change_is_undone_without_the_leader_and_the_client() {
             .cluster
             .api(others[0])
             .list("/apis/guideway.dev/v1alpha1/auditrecords", 500)?;
-        let is_rollback = |line: &Value| line.to_string().contains("was not confirmed in time");
+        let is_rollback = |line: &Value| {
+            let text = line.to_string();
+            text.contains("was not confirmed in time") && text.contains(r#""resource":"backends.guideway.dev""#)
+        };
         lines
             .iter()
             .any(is_rollback)

@@ -91,9 +91,14 @@ fn commands_and_records_name_the_service() {
     let records = wait::until("the change is in the audit log", || {
         let records = cluster.api(0).list("/apis/guideway.dev/v1alpha1/auditrecords", 500)?;
         let text = Value::from(records).to_string();
-        if text.contains("standby") { Ok(text) } else { Err(text) }
+        if text.contains(r#""verb":"update""#) {
+            Ok(text)
+        } else {
+            Err(text)
+        }
     });
-    assert!(records.contains("exposedservices"), "{records}");
+    // The second apply has left `blog` unchanged.
+    assert_eq!(records.matches("exposedservices").count(), 3, "{records}");
     assert!(!records.contains("tcproutes"), "{records}");
 }
 

@@ -230,6 +230,7 @@ impl WriteClass {
             | Command::Delete { .. }
             | Command::Authored { .. }
             | Command::Provisional { .. }
+            | Command::Checked { .. }
             | Command::ResealRevision { .. }
             | Command::ResealLastGood { .. }
             | Command::JoinNode { .. }

@@ -4,9 +4,9 @@
 //! wrote an object, or how. [`patch`] applies the partial update that `guideway expose` sends.
 #![forbid(unsafe_code)]
 
+mod addresses;
 mod check;
 mod collapse;
-mod conditions;
 mod endpoints;
 mod expand;
 mod health;
@@ -22,8 +22,8 @@ mod written;
 
 use guideway_resources::validation::{Cause, CauseReason};
 
+pub use self::addresses::addresses;
 pub use self::collapse::{Mismatch, collapse, collapse_unstored, has_no_settings, mismatch};
-pub use self::conditions::{addresses, rejection};
 pub use self::endpoints::removed_endpoints;
 pub use self::expand::{Expansion, Part, expand, part_kinds};
 pub use self::listeners::{LISTENER_NAMES, keep_listener_names};

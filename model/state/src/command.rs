@@ -374,6 +374,26 @@ pub enum Command {
     },
     /// Stores the services that an earlier level had only as their parts, or none if a part has changed since. Needs cluster level 12.
     StoreServices(Vec<CollapsedService>),
+    /// A write to services that is refused as a conflict if it gives their parts other faults than its proposer has foreseen. It takes
+    /// effect only as the outermost command. Needs cluster level 12.
+    Checked {
+        /// The new faults that are acceptable.
+        expected: Vec<Fault>,
+        /// The write; its outcome is that of this command.
+        command: Box<Command>,
+    },
+}
+
+/// A failed condition of a service's part.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Fault {
+    /// The part.
+    pub part: ObjectKey,
+    /// The name of the listener that has the condition; empty for the part itself.
+    pub listener: String,
+    /// The condition's reason.
+    pub reason: String,
 }
 
 /// A service of [`Command::StoreServices`].

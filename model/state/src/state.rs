@@ -14,6 +14,7 @@ mod dry_run;
 mod events;
 mod exposure;
 mod failback;
+mod faults;
 mod findings;
 mod generations;
 mod health;

@@ -76,7 +76,7 @@ pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal, WireError> {
 }
 
 /// The names of the commands, as the wire has them.
-const COMMANDS: [&str; 46] = [
+const COMMANDS: [&str; 47] = [
     "InitCluster",
     "Create",
     "Replace",
@@ -123,6 +123,7 @@ const COMMANDS: [&str; 46] = [
     "ReleaseOrphanedLeases",
     "ExpireSwitchover",
     "StoreServices",
+    "Checked",
 ];
 
 fn explain(json: &[u8], error: &serde_json::Error) -> WireError {
@@ -475,6 +476,14 @@ mod tests {
                 },
             },
             Command::StoreServices(Vec::new()),
+            Command::Checked {
+                expected: vec![crate::command::Fault {
+                    part: guideway_resources::name::Name::new("default", "web").key(Kind::Gateway),
+                    listener: "tls-1".to_owned(),
+                    reason: "InvalidCertificateRef".to_owned(),
+                }],
+                command: Box::new(Command::Together(Vec::new())),
+            },
         ]
     }
 

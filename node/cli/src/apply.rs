@@ -44,6 +44,9 @@ pub(crate) struct ApplyArgs {
     /// Take ownership of fields that another field manager owns
     #[arg(long)]
     force_conflicts: bool,
+    /// Apply the change even if it is known to break an ExposedService, or one of them awaits confirmation
+    #[arg(long)]
+    force: bool,
     /// Skip objects of unsupported kinds, such as Deployments, and apply the rest
     #[arg(long)]
     skip_unknown: bool,
@@ -80,6 +83,7 @@ const MAX_OBJECTS: usize = 15_000;
 struct Options<'a> {
     scope: &'a ScopeArgs,
     force: bool,
+    ignores_problems: bool,
     dry_run: bool,
     confirm_within: Option<&'a str>,
 }
@@ -157,6 +161,7 @@ pub(super) async fn execute(access: Access, arguments: &ApplyArgs) -> Result<(),
     let options = Options {
         scope: &arguments.scope,
         force: arguments.force_conflicts,
+        ignores_problems: arguments.force,
         dry_run: arguments.dry_run,
         confirm_within: arguments.rollout.confirm_within.as_deref(),
     };
@@ -176,6 +181,7 @@ pub(super) async fn preview(client: &Client, filenames: &[PathBuf], scope: &Scop
     let options = Options {
         scope,
         force: true,
+        ignores_problems: false,
         dry_run: true,
         confirm_within: None,
     };
@@ -206,10 +212,15 @@ async fn send(client: &Client, manifests: &[Manifest], options: Options<'_>) -> 
         spec.replace = Value::Bool(true);
     }
     let path = format!(
-        "/apis/guideway.dev/v1alpha1/namespaces/{}/changesets?fieldValidation=Strict&fieldManager={MANAGER}&force={}{}",
+        "/apis/guideway.dev/v1alpha1/namespaces/{}/changesets?fieldValidation=Strict&fieldManager={MANAGER}&force={}{}{}",
         namespace.unwrap_or("default"),
         options.force,
         if options.dry_run { "&dryRun=All" } else { "" },
+        if options.ignores_problems {
+            "&ignoreProblems=true"
+        } else {
+            ""
+        },
     );
     let locations = Vec::from_iter(manifests.iter().map(|manifest| manifest.location.clone()));
     let response = client::change_set::submit(client, &path, "apply", &spec, &locations).await;

@@ -130,6 +130,9 @@ pub(super) struct ExposeArgs {
     /// Only for nodes of Guideway 0.6: overwrite fields that were changed by other means since the last `expose`
     #[arg(long)]
     force_conflicts: bool,
+    /// Apply the change even if it is known to break a service, or the service awaits confirmation
+    #[arg(long)]
+    force: bool,
     /// Return once the objects are written, and print no address
     #[arg(long)]
     no_wait: bool,
@@ -239,27 +242,28 @@ impl ExposeArgs {
     }
 }
 
-/// The manifests as YAML: those of an update if the cluster has the service, and otherwise those of the flags alone.
+/// The manifests as YAML: those of an update if the cluster has the service, and otherwise those of the flags alone. A cluster that
+/// answers refuses what it would refuse to write.
 pub(super) async fn dry_run(client: Option<&Client>, args: &ExposeArgs) -> Result<String, ExposeError> {
     let alone = request::manifests(args);
-    let preview = match client {
-        Some(client) if request::exists(client, args).await => Some(request::send(client, args, true).await),
-        _ => None,
+    let Some(client) = client else {
+        return Ok(manifest::yaml(&alone?)?);
     };
+    let (exists, preview) = tokio::join!(request::exists(client, args), request::send(client, args, true));
     let manifests = match (preview, alone) {
-        (Some(Ok(written)), _) => {
+        (Err(error @ ExposeError::Rejected { .. }), _) => return Err(error),
+        (_, alone) if !exists => alone?,
+        (Ok(written), _) => {
             report(args, &written, " (dry run)");
             written.manifests
         }
-        // Flags that describe a whole service give manifests whatever the cluster has.
-        (Some(Err(error)), Ok(manifests)) => {
+        (Err(error), Ok(manifests)) => {
             client::warn(&[format!(
                 "these manifests ignore the stored service, whose update would fail: {error}"
             )]);
             manifests
         }
-        (Some(Err(error)), Err(_)) => return Err(error),
-        (None, alone) => alone?,
+        (Err(error), Err(_)) => return Err(error),
     };
     Ok(manifest::yaml(&manifests)?)
 }

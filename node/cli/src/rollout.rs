@@ -14,7 +14,7 @@ use super::wait::{self, Progress, WaitError};
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("waiting").multiple(true).conflicts_with("dry_run")))]
 pub(super) struct RolloutArgs {
-    /// Wait until every live node serves this change, and fail if it stopped anything
+    /// Wait until every live node serves this change, and fail if it stopped anything that it does not remove
     #[arg(long, group = "waiting")]
     wait: bool,
     /// Like --wait, and undo the change if it fails or times out
@@ -57,7 +57,7 @@ pub(super) async fn follow(client: &Client, args: &RolloutArgs, status: &ChangeS
         return Ok(());
     }
     let verdict = match &status.rollout {
-        _ if !status.losses.is_empty() => Ok(Err(status.losses.join("\n"))),
+        _ if !status.unintended_losses.is_empty() => Ok(Err(status.unintended_losses.join("\n"))),
         Some(spec) => wait::until(Some(args.timeout), || review(client, spec)).await,
         None => Ok(Ok(())),
     };

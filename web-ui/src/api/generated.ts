@@ -4354,6 +4354,8 @@ export interface components {
                     }[];
                     /** @description The routes and addresses that the change stops. */
                     losses?: string[];
+                    /** @description The losses other than the addresses, ports and hostnames that the change itself removes. */
+                    unintendedLosses?: string[];
                     /**
                      * Format: int64
                      * @description Number of the new revision; absent for a dry run, or if the configuration is unchanged.
@@ -7749,6 +7751,8 @@ export interface components {
                 }[];
                 /** @description The routes and addresses that the change stops. */
                 losses?: string[];
+                /** @description The losses other than the addresses, ports and hostnames that the change itself removes. */
+                unintendedLosses?: string[];
                 /**
                  * Format: int64
                  * @description Number of the new revision; absent for a dry run, or if the configuration is unchanged.

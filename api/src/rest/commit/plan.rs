@@ -232,7 +232,7 @@ impl Step {
         }
     }
 
-    fn key(&self) -> ObjectKey {
+    pub(super) fn key(&self) -> ObjectKey {
         key_of(&self.command)
     }
 

@@ -2,37 +2,29 @@
 
 use std::collections::BTreeSet;
 
+use guideway_plan::diagnosis::Cause;
 use guideway_resources::meta::Timestamp;
 use guideway_resources::{Kind, Object, ObjectKey};
 use guideway_state::State;
-use guideway_state::history::is_generated;
 use guideway_wire::change_set::{AppliedObject, ApplyResult, ChangeSetStatus};
 
-use super::{Commit, Done, Written, rollout};
+use super::{Commit, Written, rollout};
 use crate::context::Server;
 use crate::http::query::Freshness;
 use crate::rest::dry_run::shortened;
 
-/// `before` is the state against which the writes were planned. The routes that a replacement deletes are no losses.
+/// `before` is the state against which the writes were planned.
 pub(crate) async fn of(
     server: &Server,
     before: &State,
-    (commit, is_replacement): (Commit<'_>, bool),
+    commit: Commit<'_>,
     written: &Written,
     objects: Vec<AppliedObject>,
 ) -> ChangeSetStatus {
-    let mut losses = written.effect.losses.clone();
-    if is_replacement {
-        let deleted = deleted_routes(before, &written.done);
-        losses.retain(|loss| {
-            !loss
-                .split_once(" stops serving")
-                .is_some_and(|(route, _)| deleted.contains(route))
-        });
-    }
     let mut status = ChangeSetStatus {
         objects,
-        losses: shortened(losses),
+        losses: shortened(written.effect.losses.clone()),
+        unintended_losses: shortened(written.effect.unintended.clone()),
         ..ChangeSetStatus::default()
     };
     if commit.dry_run {
@@ -80,27 +72,13 @@ pub(crate) async fn of(
     let mut keys = &written.effect.routes | &changed;
     keys.retain(|key| key.kind != Kind::ExposedService);
     keys.retain(|key| after.get(key).is_some() && rollout::may_get(&after, commit.caller, key));
-    status.rollout = Some(rollout::spec(index, &keys, Some((before, &after))));
+    let mut spec = rollout::spec(index, &keys, Some((before, &after)));
+    // The clients of a hostname that was removed still connect to the port.
+    if written.effect.lost.iter().any(|(_, lost)| lost.hostname.is_some()) {
+        for object in &mut spec.objects {
+            object.known_problems.push(Cause::UnknownServerName.reason().to_owned());
+        }
+    }
+    status.rollout = Some(spec);
     status
-}
-
-/// The deleted objects as a loss names them, and the routes that were generated for them.
-fn deleted_routes(before: &State, done: &[Done]) -> BTreeSet<String> {
-    let deleted = done
-        .iter()
-        .filter(|done| done.result == ApplyResult::Deleted)
-        .map(|done| &done.object);
-    let with_generated = |object: &Object| {
-        let routes = guideway_state::serving::routes_using(before, object).into_iter();
-        let generated = routes.filter(|route| before.get(route).is_some_and(is_generated));
-        Vec::from_iter(
-            generated
-                .filter(|_| object.kind() == Kind::Service)
-                .chain([object.key()]),
-        )
-    };
-    deleted
-        .flat_map(with_generated)
-        .map(|key| before.subject_of(&key).to_string())
-        .collect()
 }

@@ -55,7 +55,6 @@ pub(super) async fn submit(
     let commit = Commit {
         caller: &target.caller,
         dry_run,
-        estimates_impact: true,
         purpose: Purpose::Change {
             confirm_within_ms: options.confirm_within_ms,
         },
@@ -64,7 +63,10 @@ pub(super) async fn submit(
     for _ in 0..MAX_ATTEMPTS {
         let state = server.state(Freshness::Linearizable).await?;
         let before = check_preconditions(&state, target, &command)?;
-        let written = match try_and_commit(server, &state, target, &command, commit).await {
+        let written = match commit
+            .submit(server, &state, &[("", target)], vec![command.clone()])
+            .await
+        {
             // The status of a part has changed, or another write has come first.
             Err(status) if status.is_conflict() || status.is_already_exists() => continue,
             result => result?,
@@ -109,40 +111,6 @@ fn find(state: &State, key: &ObjectKey) -> Option<Object> {
         Kind::ExposedService => services::find(state, key).map(std::borrow::Cow::into_owned),
         _ => state.get(key).cloned(),
     }
-}
-
-/// Writes a service only if the cluster would serve its parts. It stores a Gateway whose port is taken, and that would take a
-/// working service down.
-async fn try_and_commit(
-    server: &Server,
-    state: &Arc<State>,
-    target: &Target,
-    command: &Command,
-    commit: Commit<'_>,
-) -> Result<commit::Written, Status> {
-    let items = [("", target)];
-    if !target.resource.is_service() || matches!(command, Command::Delete { .. }) {
-        return commit.submit(server, state, &items, vec![command.clone()]).await;
-    }
-    let trial = Commit {
-        dry_run: true,
-        // Nobody reads the warnings of the trial that precedes a write.
-        estimates_impact: commit.dry_run,
-        ..commit
-    };
-    let tried = trial.submit(server, state, &items, vec![command.clone()]).await;
-    if !commit.dry_run {
-        target.caller.clear_audited();
-    }
-    let tried = tried?;
-    if let Some(problem) = guideway_expose::rejection(&kept_parts(&tried)) {
-        let name = &tried.done[0].object.meta().name;
-        return Err(Status::collision(format!("exposedservice/{name}: {problem}")));
-    }
-    if commit.dry_run {
-        return Ok(tried);
-    }
-    commit.submit(server, state, &items, vec![command.clone()]).await
 }
 
 /// The parts that a service has after a write to it.
@@ -198,7 +166,7 @@ async fn respond(
         result: done.result,
         object: RawObject(done.encode(done.object.kind().info().version)),
     });
-    status.change = Some(status::of(server, state, (commit, false), &written, applied.collect()).await);
+    status.change = Some(status::of(server, state, commit, &written, applied.collect()).await);
     Written {
         object,
         warnings,

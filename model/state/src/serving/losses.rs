@@ -29,6 +29,12 @@ use crate::state::State;
 pub struct ChangeEffect {
     /// One sentence for each thing that it stops.
     pub losses: Vec<String>,
+    /// The losses other than the frontends that the write itself removes.
+    pub unintended: Vec<String>,
+    /// The routes that the configuration keeps down and did not before, including new ones.
+    pub stopped: Vec<(ObjectKey, Problem)>,
+    /// The frontends that it takes from routes.
+    pub lost: Vec<(ObjectKey, Frontend)>,
     /// One sentence for each setting that is overridden, and for each older Drain, Ban or policy that applies to something new.
     pub notes: Vec<String>,
     /// The frontends that it takes from routes which then show no problem themselves.
@@ -54,15 +60,20 @@ impl ChangeEffect {
         effect
     }
 
+    /// Adds a loss that the write does not ask for.
+    fn add_loss(&mut self, loss: String) {
+        self.unintended.push(loss.clone());
+        self.losses.push(loss);
+    }
+
     fn add_route(&mut self, before: &State, after: &State, route: &ObjectKey) {
         let [old, new] = [before, after].map(|state| configured_problems(state, route));
         let [was_down, is_down] = [&old, &new].map(|problems| problems.iter().any(|problem| problem.is_down));
-        let is_written = before
-            .get(route)
-            .zip(after.get(route))
-            .is_none_or(|(old, new)| !spec_equal(old, new));
-        if after.get(route).is_some() && (is_written || !(was_down && is_down)) {
+        if after.get(route).is_some() && (is_written(before, after, route) || !(was_down && is_down)) {
             self.routes.insert(route.clone());
+        }
+        if !was_down && let Some(problem) = new.iter().find(|problem| problem.is_down) {
+            self.stopped.push((route.clone(), problem.clone()));
         }
         if was_down || before.get(route).is_none() {
             return;
@@ -70,14 +81,14 @@ impl ChangeEffect {
         let is_new = |problem: &&Problem| problem.is_down || old.iter().all(|known| known.reason != problem.reason);
         if let Some(problem) = new.iter().find(is_new) {
             let extent = if is_down { "" } else { " some clients" };
-            self.losses.push(format!(
+            self.add_loss(format!(
                 "{} stops serving{extent}: {}",
                 before.subject_of(route),
                 problem.explanation
             ));
         }
         if !is_down && keeps_only_down_endpoints(before, after, route) {
-            self.losses.push(format!(
+            self.add_loss(format!(
                 "{} stops serving: every endpoint that keeps a weight fails its health check",
                 before.subject_of(route)
             ));
@@ -96,11 +107,13 @@ impl ChangeEffect {
             if lost.is_empty() {
                 return;
             }
-            self.losses.push(format!(
-                "{} stops serving {}",
-                before.subject_of(route),
-                enumerate(&lost, ", ")
-            ));
+            let loss = format!("{} stops serving {}", before.subject_of(route), enumerate(&lost, ", "));
+            match writes_frontends(before, after, route) {
+                true => self.losses.push(loss),
+                false => self.add_loss(loss),
+            }
+            self.lost
+                .extend(lost.iter().map(|frontend| (route.clone(), frontend.clone())));
         }
         // Correcting a mistyped port removes a frontend too, but the route's traffic was that of the original.
         let reported = |state| {
@@ -119,7 +132,7 @@ impl ChangeEffect {
             .api_addresses()
             .filter(|old| after.api_addresses().all(|new| new != *old))
         {
-            self.losses.push(format!("the API stops serving {address}"));
+            self.add_loss(format!("the API stops serving {address}"));
         }
         let nat = affected.iter().filter(|route| {
             has_mode(before, route, ForwardingMode::Nat) || has_mode(before, route, ForwardingMode::Auto)
@@ -135,13 +148,24 @@ impl ChangeEffect {
             .filter(|address| !kept.contains_key(address));
         let gone: Vec<IpAddr> = gone.collect();
         if !gone.is_empty() {
-            self.losses.push(format!(
+            self.add_loss(format!(
                 "open NAT sessions break if they use a removed source address ({}): {}",
                 enumerate(&gone, ", "),
                 enumerate(&nat, ", ")
             ));
         }
     }
+}
+
+fn is_written(before: &State, after: &State, key: &ObjectKey) -> bool {
+    let versions = before.get(key).zip(after.get(key));
+    versions.is_none_or(|(old, new)| !spec_equal(old, new))
+}
+
+/// Whether the write changes or deletes a route or the owner of one of its listeners, and so says where the route is reached.
+fn writes_frontends(before: &State, after: &State, route: &ObjectKey) -> bool {
+    let points = before.index().attachments_of(route);
+    is_written(before, after, route) || points.iter().any(|(point, _)| is_written(before, after, &point.owner))
 }
 
 /// The problems that follow from the configuration, including some that otherwise show only once the nodes have acted on it.

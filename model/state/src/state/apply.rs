@@ -75,6 +75,9 @@ impl State {
     /// Applies the next command in log order. Never fails or panics; a refused command changes only the time.
     pub fn apply(&mut self, proposal: Proposal) -> Outcome {
         self.time = self.time.max(proposal.time);
+        if let Command::Checked { expected, command } = proposal.command {
+            return self.apply_checked(&expected, *command);
+        }
         let mut batch = Batch::default();
         let authorship = match &proposal.command {
             Command::Authored {
@@ -259,7 +262,9 @@ impl State {
                 Ok(Effect::Nothing)
             }
             Command::Together(commands) => self.defer_epochs(events, |state| state.execute_batch(commands, batch)),
-            Command::Authored { command, .. } => self.execute(*command, batch, events),
+            Command::Authored { command, .. } | Command::Checked { command, .. } => {
+                self.execute(*command, batch, events)
+            }
             Command::Provisional {
                 author,
                 safeguards,

@@ -53,6 +53,7 @@ impl State {
                 Ok(())
             }
             Command::Authored { command, .. } | Command::Provisional { command, .. } => self.check_level(command),
+            Command::Checked { command, .. } if self.level >= level::CHECKED_CHANGES => self.check_level(command),
             Command::Together(commands) => self.check_levels(commands),
             _ if command.level() > self.level.max(level::OLDEST) => Err(Refusal::LevelTooLow {
                 needed: command.level(),
@@ -141,6 +142,7 @@ impl Command {
                 fields::level_of(object).max(level::PREVIOUS)
             }
             Command::StoreServices(_) => level::STORED_SERVICES,
+            Command::Checked { command, .. } => command.level().max(level::CHECKED_CHANGES),
             Command::Delete { key, .. } => key.kind.level().max(level::PREVIOUS),
             Command::ReportHealth { changes, .. } if changes.iter().any(says_full) => level::FULL_SERVERS,
             Command::JoinNode { .. }

@@ -112,7 +112,12 @@ pub(super) async fn exists(client: &Client, args: &ExposeArgs) -> bool {
 
 /// Creates or changes the service.
 pub(super) async fn send(client: &Client, args: &ExposeArgs, dry_run: bool) -> Result<Written, ExposeError> {
-    let query = if dry_run { "&dryRun=All" } else { "" };
+    let parameters = [(dry_run, "&dryRun=All"), (args.force, "&ignoreProblems=true")];
+    let query = String::from_iter(
+        parameters
+            .into_iter()
+            .filter_map(|(is_set, text)| is_set.then_some(text)),
+    );
     let path = format!(
         "{GROUP}/namespaces/{}/exposedservices/{}?nameFlags=true&force={}{query}",
         args.namespace, args.name, args.force_conflicts

@@ -1,0 +1,158 @@
+//! Refuses a change to services that is known to break one, or to end the protection of an earlier change.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use guideway_expose::Naming;
+use guideway_resources::{Kind, ObjectKey, level, parts};
+use guideway_state::command::Fault;
+use guideway_state::serving::{self, ChangeEffect, Obstacle};
+use guideway_state::{Command, State};
+use guideway_wire::change_set::ApplyResult;
+
+use super::plan::Step;
+use super::{Commit, Purpose, Role, rollout};
+use crate::http::blocking::blocking;
+use crate::http::status::Status;
+use crate::request::caller::Caller;
+
+/// A refusal names so many services, and counts the others.
+const MAX_NAMED: usize = 6;
+
+const OVERRIDE: &str = "To apply it anyway, use --force, or the parameter ignoreProblems=true.";
+
+/// The check of one commit.
+pub(super) struct Check {
+    caller: Arc<Caller>,
+    naming: Naming,
+    /// The services that the commit writes or deletes.
+    named: BTreeSet<ObjectKey>,
+}
+
+impl Check {
+    /// `None` if the steps are not checked: they write no service, are a rollback, or the caller insists.
+    pub(super) fn begin(commit: Commit<'_>, state: &State, steps: &[Step]) -> Result<Option<Check>, Status> {
+        let keys = steps.iter().map(Step::key);
+        let named = BTreeSet::from_iter(keys.filter(|key| key.kind == Kind::ExposedService));
+        if named.is_empty() || commit.service.ignores_problems || matches!(commit.purpose, Purpose::Rollback(_)) {
+            return Ok(None);
+        }
+        check_nothing_is_pending(state, steps)?;
+        Ok(Some(Check {
+            caller: Arc::clone(commit.caller),
+            naming: commit.service.naming,
+            named,
+        }))
+    }
+
+    /// Judges the predicted states before and after the commit. Returns the faults that it accepts.
+    pub(super) async fn judge(
+        self,
+        (before, after): (Arc<State>, Arc<State>),
+        effect: ChangeEffect,
+    ) -> Result<Vec<Fault>, Status> {
+        let judged = blocking(move || {
+            let mut lines = self.refusals(&before, &after, &effect);
+            if lines.is_empty() {
+                return Ok(Vec::from_iter(
+                    after.faults_since(&before).into_iter().map(|(fault, _)| fault),
+                ));
+            }
+            if lines.len() > MAX_NAMED {
+                let more = lines.split_off(MAX_NAMED).len();
+                lines.push(format!("and {more} more services"));
+            }
+            Err(Status::collision(format!("{}\n{OVERRIDE}", lines.join("\n"))))
+        });
+        judged.await?
+    }
+
+    /// One line for each service.
+    fn refusals(&self, before: &State, after: &State, effect: &ChangeEffect) -> Vec<String> {
+        // Objects with a service's label that do not amount to one follow the rules of plain objects.
+        let is_bystander = |service: &ObjectKey| {
+            !self.named.contains(service) && (after.level() < level::STORED_SERVICES || after.get(service).is_some())
+        };
+        let (mut lines, mut stopped) = (Vec::new(), Vec::new());
+        for obstacle in serving::obstacles(before, after, effect) {
+            if self.named.contains(&obstacle.service) {
+                lines.push(self.of_named(&obstacle));
+            } else if is_bystander(&obstacle.service) {
+                stopped.push((obstacle.service, obstacle.explanation.cause));
+            }
+        }
+        for (route, frontend) in &effect.lost {
+            let service = before.get(route).and_then(parts::labelled_service).filter(is_bystander);
+            stopped.extend(service.map(|service| (service, format!("it would lose {frontend}"))));
+        }
+        // A mistake in a named service is the cause, and the rest its consequence.
+        if lines.is_empty() {
+            let mut seen = BTreeSet::new();
+            stopped.retain(|(service, _)| seen.insert(service.clone()));
+            lines.extend(
+                stopped
+                    .iter()
+                    .map(|(service, cause)| self.of_bystander(after, service, cause)),
+            );
+        }
+        lines
+    }
+
+    fn of_named(&self, obstacle: &Obstacle) -> String {
+        let field = self.naming.of(obstacle.field);
+        format!("{}: {field}: {}", obstacle.service, obstacle.explanation)
+    }
+
+    fn of_bystander(&self, state: &State, service: &ObjectKey, cause: &str) -> String {
+        let gateway = ObjectKey {
+            kind: Kind::Gateway,
+            ..service.clone()
+        };
+        match rollout::may_get(state, &self.caller, &gateway) {
+            true => format!("this change would stop {service}, which it does not name: {cause}; change both together"),
+            false => "this change would stop a service of another namespace; choose another port or address".to_owned(),
+        }
+    }
+}
+
+/// The command, on the condition that no other write has come first and given it further faults.
+pub(super) fn guarded(state: &State, expected: Vec<Fault>, command: Command) -> Command {
+    if state.level() < level::CHECKED_CHANGES {
+        return command;
+    }
+    Command::Checked {
+        expected,
+        command: Box::new(command),
+    }
+}
+
+/// A deadline does not undo a later write, so that one would leave the earlier change in force unconfirmed.
+fn check_nothing_is_pending(state: &State, steps: &[Step]) -> Result<(), Status> {
+    for pending in state
+        .history()
+        .unconfirmed()
+        .pending()
+        .filter(|one| one.failure.is_none())
+    {
+        for step in steps.iter().filter(|step| step.result != ApplyResult::Unchanged) {
+            let key = step.key();
+            let service = match &step.role {
+                Role::Part(service) => ObjectKey {
+                    kind: Kind::ExposedService,
+                    name: service.metadata.name.clone(),
+                    namespace: key.namespace.clone(),
+                },
+                _ if key.kind == Kind::ExposedService => key.clone(),
+                _ => continue,
+            };
+            if pending.revision.position_of(&key).is_some() {
+                let number = pending.revision.number;
+                return Err(Status::collision(format!(
+                    "{service}: its change in revision {number} awaits confirmation; first use `guideway confirm {number}` or \
+                     `guideway rollback --only {number}`"
+                )));
+            }
+        }
+    }
+    Ok(())
+}
