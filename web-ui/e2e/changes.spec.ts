@@ -213,8 +213,7 @@ test("the health check and standby forms set up a failover", async ({ page }) =>
   // Only previewed: a demo's nodes must not attach BPF programs to this machine's interfaces.
   await button(page, "Forwarding of failover/app").click();
   await page.getByLabel("Mode", { exact: true }).selectOption("NAT");
-  await expect(page.getByRole("region", { name: "Diff" })).toContainText("mode: NAT");
-  await expect(page.getByTestId("blast")).toContainText("this change stops traffic");
+  await expect(page.getByRole("dialog").getByRole("alert")).toContainText("ExposedService failover/app: spec.forwarding: kernel forwarding needs");
   await inspect(page, "form-forwarding");
 });
 
@@ -276,4 +275,18 @@ test("another client's change is counted down, and its automatic rollback is rep
   }).toPass();
   await expect(banners(page)).toContainText("was not confirmed in time, and the cluster rolled it back");
   await expect(page.getByRole("timer")).toHaveCount(0);
+});
+
+test("an Apply whose reply is lost is found to be stored", async ({ page }) => {
+  await enter(page, "default", "apply");
+  await page.getByLabel("Manifests, as YAML").fill("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: unanswered}\n");
+  await page.route(
+    (url) => url.pathname.endsWith("/changesets") && !url.searchParams.has("dryRun"),
+    async (route) => {
+      await route.fetch();
+      await route.abort();
+    },
+  );
+  await button(page, "Apply").click();
+  await expect(page.getByText("The reply was lost, but the change is stored.")).toBeVisible();
 });

@@ -1,7 +1,7 @@
 // Applying YAML: checked by the server as it is typed, with what would change and what that would do.
 import { useQuery } from "@tanstack/react-query";
 import { useEffect, useMemo, useState } from "react";
-import { ApiError } from "../api/http";
+import { ApiError, LinkError } from "../api/http";
 import { type Resource, resources } from "../api/resources";
 import { Card, Fault, PageHead } from "../parts/basics";
 import { ConfirmWithin } from "../parts/confirm-within";
@@ -58,11 +58,11 @@ export function ApplyPage() {
   const manifests = settled === EXAMPLE && !mayTryExample ? "" : settled;
   const { parts, faults } = useMemo(() => parse(manifests, namespace), [manifests, namespace, kinds]);
   const tried = useQuery({
-    queryKey: ["try", settled, namespace, round, changed, opened?.follows],
+    queryKey: ["try", settled, namespace, round, changed, opened?.follows, confirmWithin],
     enabled: parts.length > 0 && faults.length === 0,
     gcTime: 0,
     retry: false,
-    queryFn: ({ signal }) => attempt(parts, namespace, opened, signal),
+    queryFn: ({ signal }) => attempt(parts, namespace, opened, signal, { ...EDITOR, confirmWithin }),
   });
   const changes = (tried.data?.all ?? []).filter((one) => one.is !== "same");
   const isStored = settled === text && tried.isSuccess && changes.length === 0;
@@ -127,7 +127,7 @@ export function ApplyPage() {
                 Compare with the stored object
               </button>
             )}
-            <Fault error={fault} what={fault instanceof PartlyApplied ? "Apply failed for some objects." : "Apply failed; nothing was changed."} />
+            <Fault error={fault} what={outcomeOf(fault, isStored)} />
             {tried.data && <Preview attempt={tried.data} id={[settled, namespace, round]} onDeleted={forget} />}
             {tried.isFetching && <span className="quiet pulse">Validating…</span>}
           </div>
@@ -135,4 +135,12 @@ export function ApplyPage() {
       </div>
     </>
   );
+}
+
+/** Only a refusal shows that nothing was written. After a lost reply, the dry run shows what is stored. */
+function outcomeOf(fault: unknown, isStored: boolean): string {
+  if (fault instanceof PartlyApplied) return "Apply failed for some objects.";
+  const isUnknown = fault instanceof LinkError || (fault instanceof ApiError && fault.code >= 500);
+  if (!isUnknown) return "Apply failed; nothing was changed.";
+  return isStored ? "The reply was lost, but the change is stored." : "The reply was lost, so the change may be stored. The dry run shows what is left to apply.";
 }

@@ -42,7 +42,7 @@ export function EditDialog({ title, verb, done, edit, onClose, children }: EditD
     const timer = setTimeout(() => setSettled(typed), DEBOUNCE_MS);
     return () => clearTimeout(timer);
   }, [typed]);
-  const id = ["edit", settled];
+  const id = ["edit", settled, confirmWithin];
   const planned = () => plan(JSON.parse(settled) as SpecEdit);
   const write = useMutation({
     mutationFn: () => apply(...planned(), { ...EDITOR, confirmWithin }),
@@ -53,7 +53,7 @@ export function EditDialog({ title, verb, done, edit, onClose, children }: EditD
     enabled: settled !== "null",
     gcTime: 0,
     retry: false,
-    queryFn: ({ signal }) => attempt(...planned(), signal),
+    queryFn: ({ signal }) => attempt(...planned(), signal, { ...EDITOR, confirmWithin }),
   });
   const footer = (
     <>

@@ -42,13 +42,13 @@ export function PolicyEditor({
   const { part, edited } = useMemo(() => withSpec(resource, object, spec), [resource, object, spec]);
   const namespace = part.namespace ?? "";
   const enabled = Object.keys(errors).length === 0 && JSON.stringify(spec) !== JSON.stringify(object.spec);
-  const id = ["policy", part.key, settled];
+  const id = ["policy", part.key, settled, confirmWithin];
   const tried = useQuery({
     queryKey: id,
     enabled,
     gcTime: 0,
     retry: false,
-    queryFn: ({ signal }) => attempt([part], namespace, edited, signal),
+    queryFn: ({ signal }) => attempt([part], namespace, edited, signal, { ...EDITOR, confirmWithin }),
   });
   const write = useMutation({
     mutationFn: () => apply([part], namespace, edited, { ...EDITOR, confirmWithin }),

@@ -57,7 +57,7 @@ export function WeightsDialog({ node, onClose }: { node: RouteNode; onClose: () 
   const steps = weightSteps(route, settled);
   const { part, edited } = withSpec(resource, node.route, withWeights(node.route, settled).spec);
   const tried = useQuery({
-    queryKey: ["weights", namespace, name, resource.kind, settled.join()],
+    queryKey: ["weights", namespace, name, resource.kind, settled.join(), confirmWithin],
     enabled: changed,
     retry: false,
     gcTime: 0,
@@ -65,7 +65,7 @@ export function WeightsDialog({ node, onClose }: { node: RouteNode; onClose: () 
     queryFn: async ({ signal }) => {
       const body = { apiVersion: "guideway.dev/v1alpha1", kind: "PoolReview", metadata: { name: "weights" }, spec: { withObject: manifest } };
       const [dry, review] = await Promise.all([
-        attempt([part], namespace, edited, signal),
+        attempt([part], namespace, edited, signal, { ...EDITOR, confirmWithin }),
         ask<PoolReview>(collection(resources.poolReview, namespace), { method: "POST", body, signal }),
       ]);
       return { ...dry, pools: review.body.status?.pools ?? [] };

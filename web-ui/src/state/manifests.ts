@@ -151,7 +151,7 @@ async function write(parts: Part[], namespace: string, edited: Opened | undefine
   if (configuration) {
     return unlessEdited({ ...whole, manifest: configuration }, edited, before, trying, (manifest) => submit(parts.map((part) => (part === whole ? { ...part, manifest } : part))));
   }
-  if (confirmWithin) throw new Error(`This edit replaces ${whole.key}, so it cannot be rolled back automatically. Set automatic rollback to off.`);
+  if (confirmWithin && !trying) throw new Error(`This edit replaces ${whole.key}, so it cannot be rolled back automatically. Set automatic rollback to off.`);
   const others = parts.filter((part) => part !== whole);
   const { objects, warnings, losses }: Written = others.length > 0 ? await submit(others) : { objects: new Map(), warnings: [] };
   try {
