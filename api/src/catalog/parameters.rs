@@ -1,5 +1,7 @@
 //! The query parameters of each resource and verb. OpenAPI publishes them, and a write with any other is refused.
 
+use guideway_resources::parts;
+
 use super::{Computed, Resource, Source, Verb};
 
 /// Name, type and description of a parameter of the query.
@@ -24,6 +26,7 @@ pub(crate) fn of(resource: &Resource, verb: Verb) -> impl Iterator<Item = &'stat
         Source::Computed(Computed::ClosedSession) if selects => &[PERIOD],
         Source::Computed(Computed::TrafficStats) => &[TRAFFIC_STATS],
         Source::Stored(_) if resource.is_service() && verb.writes() => &[CONFIRM_WITHIN, NAME_FLAGS, IGNORE_PROBLEMS],
+        Source::Stored(kind) if verb == Verb::List && parts::KINDS.contains(&kind) => &[OMIT_PARTS],
         Source::Computed(Computed::ChangeSet) => &[IGNORE_PROBLEMS],
         Source::Computed(Computed::Server) if !selects => &[WAIT],
         Source::Computed(_) | Source::Stored(_) => &[],
@@ -84,6 +87,12 @@ const IGNORE_PROBLEMS: &[Parameter] = &[(
     "ignoreProblems",
     BOOLEAN,
     "Apply a change to ExposedServices even if it is known to break one, or one of them awaits confirmation.",
+)];
+
+const OMIT_PARTS: &[Parameter] = &[(
+    "omitParts",
+    BOOLEAN,
+    "Leave the parts of ExposedServices out of the list.",
 )];
 
 const NAME_FLAGS: &[Parameter] = &[(

@@ -59,6 +59,8 @@ pub(crate) struct ListParameters {
     pub(crate) limit: Option<usize>,
     /// The token from the previous page.
     pub(crate) continue_token: Option<String>,
+    /// `omitParts`
+    pub(crate) omits_parts: bool,
 }
 
 /// Parameters of a watch request.
@@ -212,6 +214,7 @@ impl Parameters {
             selector: self.selector()?,
             limit,
             continue_token,
+            omits_parts: self.flag("omitParts")?,
         })
     }
 

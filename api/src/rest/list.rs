@@ -9,7 +9,7 @@ use axum::body::Body;
 use axum::http::Response;
 use bytes::Bytes;
 use futures_util::stream;
-use guideway_resources::{Kind, Object};
+use guideway_resources::{Kind, Object, parts};
 use guideway_state::State;
 use serde_json::{Map, Value};
 
@@ -83,7 +83,8 @@ fn page(
     let after = token.map(|token| token.after(kind));
     let selected = objects_at(state, version, kind, target.namespace.as_deref(), after.as_ref())
         .map_err(|expired| too_old(expired.oldest, version, token))?
-        .filter(|object| parameters.selector.matches(object.meta()));
+        .filter(|object| parameters.selector.matches(object.meta()))
+        .filter(|object| !parameters.omits_parts || parts::owner(object).is_none());
     let Some(limit) = parameters.limit else {
         return Ok(Page {
             objects: selected.collect(),

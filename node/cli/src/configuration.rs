@@ -74,7 +74,8 @@ pub(super) async fn read(client: &Client, scope: Scope<'_>, with_parts: bool) ->
         if kind == Kind::FloatingAddress || (scope.namespace.is_some() && !resource.namespaced) {
             continue;
         }
-        let objects = match matching(client, &resource.collection(scope.namespace), None).await {
+        let query = if with_parts { "" } else { "?omitParts=true" };
+        let objects = match matching(client, &(resource.collection(scope.namespace) + query), None).await {
             Err(error) if error.has_status(StatusCode::FORBIDDEN) && !(scope.secrets && is_credential(kind)) => {
                 entries.push(Entry::unreadable(kind));
                 refusal.get_or_insert(error);
@@ -83,13 +84,7 @@ pub(super) async fn read(client: &Client, scope: Scope<'_>, with_parts: bool) ->
             objects => objects?,
         };
         may_list = true;
-        let is_wanted = |object: &Value| with_parts || !is_part(object);
-        entries.extend(
-            objects
-                .into_iter()
-                .filter(is_wanted)
-                .map(|object| Entry::new(kind, object, scope)),
-        );
+        entries.extend(objects.into_iter().map(|object| Entry::new(kind, object, scope)));
     }
     remove_unstored_services(&mut entries);
     if let Some(error) = refusal.filter(|_| !may_list) {
