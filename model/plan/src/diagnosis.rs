@@ -205,8 +205,8 @@ impl Cause {
         )
     }
 
-    /// Whether any stranger, such as a port scanner, can bring it about on a service that works.
-    pub const fn is_of_strangers(self) -> bool {
+    /// Whether a port scanner can bring it about on a service that works.
+    pub const fn is_of_scanners(self) -> bool {
         matches!(
             self,
             Cause::ClientsDenied

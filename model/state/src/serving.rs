@@ -47,10 +47,10 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// Whether a service that works can have it: a stranger's connections bring it about, or a removal that the user has written.
+    /// Whether a service that works can have it: a port scanner brings it about, or a removal that the user has written.
     pub(crate) fn may_be_harmless(&self) -> bool {
-        let mut of_strangers = Cause::ALL.into_iter().filter(|cause| cause.is_of_strangers());
-        self.reason == "FrontendRemoved" || of_strangers.any(|cause| cause.reason() == self.reason)
+        let mut of_scanners = Cause::ALL.into_iter().filter(|cause| cause.is_of_scanners());
+        self.reason == "FrontendRemoved" || of_scanners.any(|cause| cause.reason() == self.reason)
     }
 
     fn degraded(reason: &str, explanation: Explanation) -> Problem {

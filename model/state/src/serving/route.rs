@@ -239,7 +239,7 @@ fn of_further_findings(state: &State, key: &ObjectKey) -> Option<Problem> {
     let mut findings = Vec::from_iter(found.flatten());
     let causes = findings.iter().map(|finding| finding.cause);
     let cause = causes
-        .filter(|cause| Cause::ALL.contains(cause) && !cause.is_of_strangers())
+        .filter(|cause| Cause::ALL.contains(cause) && !cause.is_of_scanners())
         .min()?;
     findings.retain(|finding| finding.cause == cause);
     let endpoints = Vec::from_iter(BTreeSet::from_iter(
