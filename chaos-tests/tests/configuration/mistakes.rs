@@ -88,6 +88,7 @@ fn of_new_services(cluster: &Cluster, [web_port, tls_port]: [u16; 2]) -> Vec<Mis
             "reversed",
             "Secret default/reversed: its private key is not that of the first certificate",
         ),
+        certificate("other.test", "is for new.test"),
         certificate("locked", "a key with a passphrase cannot be used"),
         new(
             free,
@@ -121,6 +122,9 @@ fn of_the_last_server(port: u16) -> [Mistake; 2] {
 }
 
 fn store_bad_certificates(cluster: &Cluster) {
+    cluster
+        .api(0)
+        .apply(&Certificate::make(cluster.directory(), "other.test").secret("other.test"));
     let make = "openssl req -x509 -nodes -newkey rsa:2048 -subj /CN=new.test -keyout $N.key -out $N.crt";
     let reverse =
         "openssl req -x509 -nodes -newkey rsa:2048 -subj /CN=ca -keyout ca.key | cat - $N.crt >chain; mv chain $N.crt";

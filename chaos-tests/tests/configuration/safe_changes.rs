@@ -1,10 +1,13 @@
 //! Promise: `guideway apply --wait` fails if a change stops a service, and a bad change is undone by the command or by the cluster.
 
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use guideway_chaos_tests::certificate::Certificate;
 use guideway_chaos_tests::command_line::CommandLine;
+use guideway_chaos_tests::trouble::{Behaviour, FaultyServer};
 use guideway_chaos_tests::workload::traffic::{self, Answer, Session};
-use guideway_chaos_tests::{Cluster, Endpoint, manifest, wait};
+use guideway_chaos_tests::{Cluster, Endpoint, manifest, program, wait};
 use serde_json::{Value, json};
 
 struct Service {
@@ -135,6 +138,58 @@ fn wait_judges_this_change_and_rolls_a_bad_one_back() {
         1,
         &service.apply(&[manifest::gateway("db", &listeners)], "--wait"),
         "EADDRINUSE",
+    );
+}
+
+#[test]
+fn a_terminated_site_whose_new_servers_hang_up_is_rolled_back() {
+    let cluster = Cluster::start_single();
+    let (cli, port, host) = (
+        CommandLine::new(cluster.kubeconfig()),
+        cluster.free_port(),
+        cluster.addresses().endpoint(0),
+    );
+    let (working, hanging) = (
+        Endpoint::start("red", host),
+        FaultyServer::start(host, Behaviour::HangsUp),
+    );
+    cluster
+        .api(0)
+        .apply(&Certificate::make(cluster.directory(), "shop.test").secret("shop"));
+    let file = cluster.directory().join("shop.yaml");
+    let save = |server: SocketAddr| {
+        let spec = json!({"ports": [port], "hostnames": ["shop.test"], "certificate": "shop", "endpoints": [server]});
+        let service = json!({"apiVersion": "guideway.dev/v1alpha1", "kind": "ExposedService", "metadata": {"name": "shop"}, "spec": spec});
+        std::fs::write(&file, service.to_string()).expect("a file");
+    };
+    let apply = format!("apply -f {} --rollback-on-failure", file.display());
+    save(working.address());
+    cli.must(&apply);
+
+    let (stop, listener) = (AtomicBool::new(false), cluster.listener(0, port));
+    std::thread::scope(|scope| {
+        let _stop = wait::StopOnDrop(&stop);
+        scope.spawn(|| {
+            while !stop.load(Ordering::Relaxed) {
+                let mut curl = program::command("curl");
+                curl.args([
+                    "--insecure",
+                    "--noproxy",
+                    "*",
+                    "--max-time",
+                    "1",
+                    "https://shop.test/",
+                    "--connect-to",
+                ]);
+                program::run(curl.arg(format!("::{listener}"))).ok();
+            }
+        });
+        save(hanging.address());
+        cli.fails(1, &apply, "were closed by the endpoint without a response");
+    });
+    assert_eq!(
+        cli.json("exposedservice shop")["spec"]["endpoints"],
+        json!([working.address()])
     );
 }
 

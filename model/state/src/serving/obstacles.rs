@@ -18,7 +18,7 @@ use guideway_status::addresses::usable_value;
 use guideway_status::condition::enumerate;
 use guideway_status::explain;
 
-use super::{ChangeEffect, Problem};
+use super::{ChangeEffect, Problem, certificates};
 use crate::command::Fault;
 use crate::state::State;
 
@@ -45,6 +45,12 @@ pub fn obstacles(before: &State, after: &State, effect: &ChangeEffect) -> Vec<Ob
     }
     let stopped = effect.stopped.iter();
     all.extend(stopped.filter_map(|(route, problem)| of_route(after, after.get(route)?, problem)));
+    all.extend(
+        effect
+            .routes
+            .iter()
+            .filter_map(|route| of_certificate(before, after, route)),
+    );
     all.extend(renames::obstacles(before, after));
     let mut seen = BTreeSet::new();
     all.retain(|obstacle| seen.insert(obstacle.service.clone()));
@@ -62,13 +68,8 @@ fn obstacle(part: &Object, field: &'static str, explanation: Explanation) -> Opt
 /// `None` for a fault that passes by itself, or that only follows from another.
 fn of_fault(state: &State, fault: &Fault, condition: &Condition) -> Option<Obstacle> {
     let part = state.get(&fault.part)?;
-    let is_ordered = || {
-        state
-            .get(&Name::of_key(&fault.part).key(Kind::AcmeCertificate))
-            .is_some()
-    };
     let (field, remedy) = match (fault.part.kind, &*fault.reason) {
-        (Kind::Gateway, "InvalidCertificateRef") if is_ordered() => return None,
+        (Kind::Gateway, "InvalidCertificateRef") if orders_certificate(state, part) => return None,
         (Kind::Gateway, "InvalidCertificateRef") => (
             "certificate",
             "store the chain, leaf first, and its key with `guideway certificate set`, or correct the name",
@@ -99,6 +100,19 @@ fn of_fault(state: &State, fault: &Fault, condition: &Condition) -> Option<Obsta
         remedy => Explanation::new(&condition.message, remedy),
     };
     obstacle(part, field, explanation)
+}
+
+/// Whether a part's service gets its certificate by ACME, which follows a change by itself.
+fn orders_certificate(state: &State, part: &Object) -> bool {
+    let order = parts::labelled_service(part).map(|service| Name::of_key(&service).key(Kind::AcmeCertificate));
+    order.is_some_and(|order| state.get(&order).is_some())
+}
+
+/// A certificate that the nodes would serve, and that clients would reject.
+fn of_certificate(before: &State, after: &State, route: &ObjectKey) -> Option<Obstacle> {
+    let part = after.get(route).filter(|part| !orders_certificate(after, part))?;
+    let [old, new] = [before, after].map(|state| certificates::problem(state, route, after.time().into()));
+    obstacle(part, "certificate", new.filter(|_| old.is_none())?.explanation)
 }
 
 /// Whether no node could listen on an address, as opposed to one that has failed to.
