@@ -213,7 +213,9 @@ test("the health check and standby forms set up a failover", async ({ page }) =>
   // Only previewed: a demo's nodes must not attach BPF programs to this machine's interfaces.
   await button(page, "Forwarding of failover/app").click();
   await page.getByLabel("Mode", { exact: true }).selectOption("NAT");
-  await expect(page.getByRole("dialog").getByRole("alert")).toContainText("ExposedService failover/app: spec.forwarding: kernel forwarding needs");
+  await expect(page.getByRole("dialog").getByRole("alert")).toContainText(
+    "ExposedService failover/app: spec.forwarding: kernel forwarding needs",
+  );
   await inspect(page, "form-forwarding");
 });
 

@@ -82,16 +82,7 @@ pub(super) fn plan(
             "revision {only} is not in the history, or you may not read it"
         )));
     }
-    let undone = (request.only).or_else(|| latest_of_configuration(state, &mut visibility));
-    let to = request.to.or(undone.and_then(|number| number.checked_sub(1)));
-    let to = to.ok_or_else(|| invalid("the history has no change that you may read".to_owned()))?;
-    let kept = state.history().restorable();
-    if !kept.contains(&to) {
-        let (oldest, newest) = kept.into_inner();
-        return Err(invalid(format!(
-            "revision {to} is not in the history; choose one from {oldest} to {newest}"
-        )));
-    }
+    let to = restored_revision(state, &mut visibility, request).map_err(invalid)?;
     let mut plan = Plan {
         steps: Vec::new(),
         status: RollbackStatus {
@@ -131,6 +122,21 @@ pub(super) fn plan(
     plan.check_does_something()?;
     without_parts(&mut plan.status.changes);
     Ok(plan)
+}
+
+/// The revision whose configuration a request restores, or why there is none.
+fn restored_revision<'a>(state: &'a State, visibility: &mut Visibility<'a>, request: Request) -> Result<u64, String> {
+    let undone = request.only.or_else(|| latest_of_configuration(state, visibility));
+    let to = request.to.or(undone.and_then(|number| number.checked_sub(1)));
+    let to = to.ok_or("the history has no change that you may read")?;
+    let kept = state.history().restorable();
+    if !kept.contains(&to) {
+        let (oldest, newest) = kept.into_inner();
+        return Err(format!(
+            "revision {to} is not in the history; choose one from {oldest} to {newest}"
+        ));
+    }
+    Ok(to)
 }
 
 /// The last revision in which the caller sees more than operations.
