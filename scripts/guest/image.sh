@@ -85,7 +85,7 @@ if [[ ! -d $image ]]; then
   root=$work/root
   mkdir "$root" "$work/image"
   configure_apt
-  archive=$(ARCH=$architecture scripts/package/debian-root.sh ethtool iproute2 kmod udev)
+  archive=$(ARCH=$architecture scripts/package/debian-root.sh ethtool iproute2 kmod nftables udev)
   tar -C "$root" -xf "$archive"
   unpack_kernel
   make_initrd
