@@ -79,7 +79,8 @@ fn of_fault(state: &State, fault: &Fault, condition: &Condition) -> Option<Obsta
         (Kind::Gateway, "AddressNotUsable") if !has_unusable_address(state, part) => return None,
         (Kind::Gateway, "AddressNotAssigned" | "AddressNotUsable" | "UnsupportedAddress") => (
             "addresses",
-            "name an IP address without a prefix length, or an address pool with a free address; `guideway pool list` shows them",
+            "name an IP address without a prefix length, or an address pool; `guideway pool list` shows the pools, and \
+             `guideway pool add` extends one",
         ),
         (Kind::Gateway, _) if !fault.listener.is_empty() => ("ports", "choose another port or address"),
         (Kind::Gateway, _) => ("addresses", ""),
