@@ -147,6 +147,10 @@ impl Lab {
                 });
             }
         }
+        // Deleting a service that had traffic is a problem until it is confirmed. The answer is 409 if there is none.
+        let confirmation = json!({"metadata": {"name": "restore"}, "spec": {}});
+        api.send("POST", &format!("{OWN}/confirmations"), &confirmation)
+            .expect("an answer");
     }
 
     fn restore_pools(&self, kept: &BTreeMap<String, Value>) {
