@@ -16,6 +16,7 @@ use guideway_status::view::StateView;
 
 use super::route::route_problems_at;
 use super::{Problem, certificates, removed_frontends, route_name, route_problems};
+use crate::history::ObjectChange;
 use crate::state::State;
 
 const ACME_REMEDY: &str = "check that the CA reaches the challenge; the order is tried again by itself";
@@ -103,8 +104,12 @@ fn of_changes(state: &State, now: UnixMillis) -> Vec<Located> {
     };
     for removed in removed_frontends(state, now) {
         let (number, frontend, route) = (removed.revision, &removed.frontend, &removed.route);
+        // Only the revision knows the service of a route that is gone.
+        let change =
+            (state.history().get(number)).and_then(|revision| revision.changes.get(revision.position_of(route)?));
+        let subject = change.map_or_else(|| state.subject_of(route), ObjectChange::subject);
         let text = Explanation::new(
-            format!("revision {number} removed {frontend} while {route} had traffic"),
+            format!("revision {number} removed {frontend} while {subject} had traffic"),
             format!("undo it with `guideway rollback --only {number}`"),
         );
         let since = state.history().get(number).map(|revision| revision.time.into());
