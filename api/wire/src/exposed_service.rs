@@ -9,7 +9,7 @@ use crate::RawObject;
 use crate::change_set::ChangeSetStatus;
 use crate::server::ServerHealth;
 
-/// What the API adds to a stored service.
+/// The status that the API adds to a stored service.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ServiceBody {
     /// Where and how it serves, and the result of a write.

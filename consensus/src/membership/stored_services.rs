@@ -10,7 +10,7 @@ use guideway_state::{Command, State};
 
 use crate::store::record::BODY_LIMIT;
 
-/// What becomes of the services of a cluster.
+/// The services that finalizing stores, and those that stay plain objects.
 #[derive(Default)]
 pub(super) struct Services {
     /// The commands that store them. There are several only if one would be too large.

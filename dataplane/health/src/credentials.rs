@@ -27,7 +27,7 @@ pub struct Login {
     pub password: Vec<u8>,
     /// Defaults to `postgres` for PostgreSQL, and to none for MySQL.
     pub database: Option<String>,
-    /// What probes have derived from the password. It starts empty.
+    /// The cache of the password's SCRAM hashes. It starts empty.
     pub salted_passwords: SaltedPasswords,
 }
 

@@ -26,7 +26,7 @@ pub(crate) struct Slot {
     pub(crate) hostname: Option<String>,
 }
 
-/// What stays the same for as long as a listener keeps its name.
+/// The key under which a listener keeps its name.
 pub(crate) fn identity(protocol: &str, port: u16, hostname: Option<&str>) -> String {
     let prefix = match protocol {
         Listener::QUIC => "quic/",

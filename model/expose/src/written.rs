@@ -1,4 +1,4 @@
-//! What must be known of a service's JSON before it is decoded.
+//! Checks on a service's JSON before it is decoded.
 
 use serde_json::Value;
 

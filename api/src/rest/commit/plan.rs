@@ -33,7 +33,7 @@ use crate::rest::services::{self, as_service};
 
 /// One write.
 pub(super) struct Step {
-    /// What messages call the requested write that it stems from.
+    /// The name, in messages, of the requested write that it stems from.
     pub(super) label: String,
     pub(super) target: Target,
     pub(super) command: Command,

@@ -13,7 +13,7 @@ use crate::state::{State, Verdict};
 /// The routes that an endpoint's problem names; the others are counted.
 const NAMED_ROUTES: usize = 3;
 
-/// What a check says about an endpoint, and since when.
+/// The reason of a check's result for an endpoint, and its start.
 type Finding<'a> = (&'a str, UnixMillis);
 
 /// An endpoint with the first finding about it.

@@ -1,4 +1,4 @@
-//! What the errors of PostgreSQL and PgBouncer say about the server (PostgreSQL documentation, "Error Codes").
+//! Classifies the errors of PostgreSQL and PgBouncer (PostgreSQL documentation, "Error Codes").
 
 use std::net::SocketAddr;
 
