@@ -14,6 +14,7 @@ use guideway_plan::session::HandoverFailure;
 use guideway_plan::values::ForwardingMode;
 use metrics_exporter_prometheus::PrometheusBuilder;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
+use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
 
 use crate::bed::frames::{IN, syn, tcp, udp};
 use crate::bed::{DROP, Node, PORT, REDIRECT, SEED, host, listener, mode, pool, socket, until, vip};
@@ -40,6 +41,13 @@ fn nat() -> Pool {
     pool(true, &[1], mode(ForwardingMode::Nat))
 }
 
+/// An LRU map keeps each CPU's newest entries on a list of that CPU, from which a flood on another one evicts nothing.
+fn stay_on_this_cpu() {
+    let mut cpus = CpuSet::new();
+    cpus.set(sched_getcpu());
+    sched_setaffinity(None, &cpus).expect("the thread's affinity");
+}
+
 /// A node with equal listeners of two namespaces, on `vip` and `flooded`.
 fn shared(protocol: Protocol, pool: fn() -> Pool, settings: &ClientSettings) -> Node {
     let listeners = [("calm", vip(true)), ("busy", flooded())].map(|(namespace, address)| {
@@ -51,6 +59,7 @@ fn shared(protocol: Protocol, pool: fn() -> Pool, settings: &ClientSettings) -> 
     });
     let node = Node::start(1, 4096);
     node.apply(&Plan::new(1, SEED, listeners.into()));
+    stay_on_this_cpu();
     node
 }
 
