@@ -9,7 +9,7 @@ lab_packages=(
   bird2 ca-certificates curl dbus-daemon ethtool firewalld frr iproute2 libnss3-tools netcat-openbsd nftables openssl systemd tcpdump
   iptables ufw
   # Servers and their clients.
-  bind9 bind9-dnsutils chromium chrony etcd-server fail2ban freeradius freeradius-utils galera-4 mariadb-server mosquitto mosquitto-clients
+  bind9 bind9-dnsutils certbot chromium chrony etcd-server fail2ban freeradius freeradius-utils galera-4 mariadb-server mosquitto mosquitto-clients
   ngtcp2-client ngtcp2-server patroni postfix postgresql prometheus python3 python3-etcd python3-grpcio python3-venv redis-server rsync
   libnfs-utils nfs-ganesha nfs-ganesha-mem pgbouncer rsyslog rsyslog-gnutls sip-tester strongswan-charon strongswan-swanctl
   # The load balancers that imports are compared with.

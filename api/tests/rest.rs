@@ -42,6 +42,7 @@ mod service_deletion;
 mod session_watches;
 mod sessions;
 mod sign_in;
+mod sites;
 mod status_resource;
 mod tenants;
 mod tls;

@@ -100,6 +100,33 @@ impl Pebble {
         })
     }
 
+    /// A certbot command that orders a certificate for `name` from this server, and keeps its files in `folder`.
+    pub fn certbot(&self, folder: &std::path::Path, name: &str) -> Command {
+        let mut certbot = program::command("certbot");
+        certbot.env("REQUESTS_CA_BUNDLE", &self.https.certificate);
+        certbot.args([
+            "certonly",
+            "--non-interactive",
+            "--agree-tos",
+            "--email",
+            "ops@example.test",
+        ]);
+        certbot.args([
+            "--server",
+            &self.directory,
+            "--eab-kid",
+            KEY_ID,
+            "--eab-hmac-key",
+            HMAC_KEY,
+            "--domain",
+            name,
+        ]);
+        for flag in ["--config-dir", "--work-dir", "--logs-dir"] {
+            certbot.arg(flag).arg(folder);
+        }
+        certbot
+    }
+
     /// The file with the root of the issued certificates.
     pub fn root(&self) -> PathBuf {
         self.folder.path().join("root.pem")

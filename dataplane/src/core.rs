@@ -21,6 +21,7 @@ pub mod flow_id;
 pub mod flow_table;
 pub mod gso_batch;
 pub(crate) mod handover_schedule;
+pub mod http_request;
 pub(crate) mod idle_entries;
 pub(crate) mod plan_change;
 pub mod port_set;

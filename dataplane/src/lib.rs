@@ -108,7 +108,7 @@ pub use crate::control::plane::{ClusterLimits, ExternalReporter, LeaseTable};
 pub use crate::core::close_reason::CloseReason;
 pub use crate::io::driver::Running;
 pub use crate::io::port_probe::{PortProbe, PortState};
-pub use crate::state::acme::{AcmeChallenges, AcmeResponder, Redirector};
+pub use crate::state::acme::{AcmeChallenges, AcmeResponder};
 pub use crate::state::descriptors::open_descriptors;
 pub use crate::state::flows::replicas::FlowReplicas;
 pub use crate::state::flows::replicas::stream::{ReplicationBatch, ReplicationCursor};

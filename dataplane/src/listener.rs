@@ -226,6 +226,20 @@ impl ListenerState {
         }
     }
 
+    /// Like [`ListenerState::admit`], for a client that may be banned.
+    pub(crate) fn enter(
+        &self,
+        client: SocketAddr,
+        earlier: Option<Box<Permit>>,
+        shared: &Arc<Shared>,
+        now: Micros,
+    ) -> Result<Option<Box<Permit>>, CloseReason> {
+        if shared.is_banned(&self.counters.names.listener, client) {
+            return Err(CloseReason::Banned);
+        }
+        self.admit(client, earlier, shared, now)
+    }
+
     /// The listener's admission control, if it has limits.
     pub(crate) fn guard(&self, shared: &Shared) -> Option<&Rc<ListenerGuard>> {
         let make = || {
@@ -262,10 +276,7 @@ impl ListenerState {
         shared: &Arc<Shared>,
         now: Micros,
     ) -> (u64, Result<Selection, CloseReason>) {
-        if shared.is_banned(&self.counters.names.listener, client) {
-            return (0, Err(CloseReason::Banned));
-        }
-        let permit = match self.admit(client, earlier, shared, now) {
+        let permit = match self.enter(client, earlier, shared, now) {
             Ok(permit) => permit,
             Err(reason) => return (0, Err(reason)),
         };

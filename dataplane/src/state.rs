@@ -100,7 +100,6 @@ pub(crate) struct Shared {
     pub(crate) writer_leases: ArcSwap<WriterLeases>,
     /// Set while ACME challenges are pending.
     pub(crate) acme: ArcSwapOption<acme::AcmeChallenges>,
-    pub(crate) redirector: ArcSwapOption<acme::Redirector>,
     /// Locally unhealthy endpoints, which get no new sessions while others are available.
     pub(crate) avoided: ArcSwap<UnhealthySet>,
     /// Endpoints that sessions could not connect to since they were last taken.

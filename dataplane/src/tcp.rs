@@ -5,6 +5,7 @@ pub(crate) mod acceptor;
 mod acme;
 mod connect;
 mod full_endpoints;
+mod http_preread;
 mod idle_close;
 mod interest;
 mod kernel_handover;

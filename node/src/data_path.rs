@@ -223,12 +223,6 @@ impl DataPath {
         }
     }
 
-    pub(crate) fn set_redirector(&self, redirector: guideway_dataplane::Redirector) {
-        if let Some(data_plane) = self.data_plane().as_ref() {
-            data_plane.set_redirector(redirector);
-        }
-    }
-
     /// Gives the Bans in force to the proxy and to the kernel. Blocks.
     pub(crate) fn set_bans(&self, bans: Arc<BanTable>) {
         if let Some(data_plane) = self.data_plane().as_ref() {

@@ -4,6 +4,7 @@ mod check;
 mod plan;
 pub(crate) mod rollout;
 pub(crate) mod status;
+mod wildcards;
 
 use std::sync::Arc;
 
@@ -138,6 +139,9 @@ impl Commit<'_> {
         let command = together(steps);
         let _turn = server.queue_write(caller, &command).await;
         let prediction = losses::predict(server, caller, &command).await?;
+        if let Some((before, after)) = &prediction.states {
+            wildcards::check(before, after, steps)?;
+        }
         let mut command = self.authored(command, &prediction.effect);
         if let Some(check) = check {
             let expected = match prediction.states {
@@ -191,6 +195,8 @@ impl Commit<'_> {
         state.check_level(&command).map_err(refused)?;
         let mut simulation = DryRun::begin(state, server.cluster.time());
         let objects = objects_of(simulation.outcome(command), steps)?;
+        let (before, after) = simulation.states();
+        wildcards::check(&before, &after, steps)?;
         let effect = simulation.effect();
         if let Some(check) = check {
             check.judge(simulation.states(), effect.clone()).await?;

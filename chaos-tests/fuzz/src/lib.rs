@@ -9,6 +9,7 @@ mod acme_opening;
 mod api_body;
 mod bgp_reply;
 mod client_hello;
+mod http_request;
 mod import;
 mod limit_report;
 mod neighbour;
@@ -28,7 +29,11 @@ pub struct Target {
 }
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 18] = [
+pub const TARGETS: [Target; 19] = [
+    Target {
+        name: "http_request",
+        check: http_request::check,
+    },
     Target {
         name: "acme_opening",
         check: acme_opening::check,

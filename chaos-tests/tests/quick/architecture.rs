@@ -200,7 +200,7 @@ const LAYERS: [(&str, &str); 9] = [
         "model/status",
         "remedy condition edges host index view class drain floating_address grants listener targeting precedence policy wording addresses \
          owner attach backend backend_ref binds default_mode backend_traffic exposure loopback endpoints requests certificates \
-         claims inputs up_to_date backend_tls client_certificate client_traffic gateway_tls listener_view healthy \
+         inputs up_to_date backend_tls client_certificate client_traffic claims gateway_tls listener_view healthy \
          survival gateway route listener_set kube_proxy load_balancer service overlay explain",
     ),
     (

@@ -1,7 +1,7 @@
 //! Promise: certificates from ACME are served by every node and renew themselves, also across the loss of the leader. A failure keeps
 //! the old certificate and backs off, and a tenant orders only its own hostnames.
 //!
-//! Needs BIND, Go and the tools: curl and openssl.
+//! Needs BIND, Go and the tools: certbot, curl and openssl.
 
 mod api;
 mod dns;

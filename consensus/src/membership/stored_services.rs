@@ -4,8 +4,10 @@
 
 use std::sync::Arc;
 
-use guideway_resources::{Object, level};
+use guideway_resources::name::Name;
+use guideway_resources::{Kind, Object, level};
 use guideway_state::command::CollapsedService;
+use guideway_state::serving::{self, TakenName};
 use guideway_state::{Command, State};
 
 use crate::store::record::BODY_LIMIT;
@@ -35,6 +37,15 @@ pub(super) fn collapse(state: &State, level: u32) -> Services {
             services
                 .plain
                 .push(format!("{key}: its change in revision {number} awaits confirmation"));
+            continue;
+        }
+        // A stored service is trusted to have had the permission for its names.
+        let gateway = Name::of_key(&key).key(Kind::Gateway);
+        let taken = serving::taken_names(state, state, &gateway);
+        if let Some(TakenName { name, from }) = taken.first() {
+            services
+                .plain
+                .push(format!("{key}: {name} is under a wildcard of {from}"));
             continue;
         }
         let service = match guideway_expose::collapse_unstored(&key, &parts) {

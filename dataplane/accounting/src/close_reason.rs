@@ -91,8 +91,10 @@ pub enum CloseReason {
     ClientPortConflict,
     /// A Rebalance closed the connection, so that its client reconnects to another endpoint.
     Rebalanced,
-    /// The listener redirects to HTTPS, and has passed the connection to the responder.
+    /// The listener redirects to HTTPS, and has sent its answer.
     Redirected,
+    /// The first bytes on a port of plain HTTP are no valid request, or its head exceeds 64 KiB.
+    BadRequest,
 }
 
 impl CloseReason {
@@ -141,6 +143,7 @@ impl CloseReason {
         CloseReason::ClientPortConflict,
         CloseReason::Rebalanced,
         CloseReason::Redirected,
+        CloseReason::BadRequest,
     ];
 
     /// The name in metrics and logs.
@@ -189,6 +192,7 @@ impl CloseReason {
             CloseReason::ClientPortConflict => "client_port_conflict",
             CloseReason::Rebalanced => "rebalanced",
             CloseReason::Redirected => "redirected",
+            CloseReason::BadRequest => "bad_request",
         }
     }
 

@@ -295,7 +295,7 @@ fn tls_info(hello: &HelloLabels) -> TlsInfo {
     TlsInfo {
         name: hello.name.clone(),
         protocols: hello.protocols.clone(),
-        version: VERSIONS[usize::from(hello.minor_version.min(3))],
+        version: VERSIONS.get(usize::from(hello.minor_version)).copied(),
     }
 }
 

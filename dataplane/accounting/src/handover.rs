@@ -180,7 +180,7 @@ pub struct HelloLabels {
     pub name: Option<Arc<str>>,
     /// The ALPN protocols, separated by commas.
     pub protocols: Option<Arc<str>>,
-    /// 3 for TLS 1.3.
+    /// 3 for TLS 1.3, and 4 for plain HTTP.
     pub minor_version: u8,
 }
 

@@ -89,6 +89,7 @@ pub(crate) fn obstacle_on(listener: &Listener, front @ (settings, tls): Front<'_
     }
     let setting = match (listener.socket.protocol, tls) {
         (Protocol::Udp, _) => "QUIC routing",
+        (Protocol::Tcp, Some(TlsHandling::PlainHttp)) => "routing by Host",
         (Protocol::Tcp, Some(_)) => "a TLS listener",
         (Protocol::Tcp, None) => "proxyProtocol",
     };

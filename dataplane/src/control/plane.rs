@@ -34,7 +34,7 @@ use crate::core::stale;
 use crate::io::abort::AbortOnPanic;
 use crate::io::clock::Clock;
 use crate::io::driver::{self, Running};
-use crate::state::acme::{AcmeChallenges, Redirector};
+use crate::state::acme::AcmeChallenges;
 use crate::state::affinity::{self, Affinity};
 use crate::state::descriptors::{Descriptors, PER_SESSION};
 use crate::state::desired_pins::Needs;
@@ -210,11 +210,6 @@ impl DataPlane {
     /// Replaces the ACME validation requests that go to a responder instead of a listener.
     pub fn set_acme_challenges(&self, challenges: Option<AcmeChallenges>) {
         self.shared.acme.store(challenges.map(Arc::new));
-    }
-
-    /// Sets who answers the clients of listeners that redirect. Until then they are refused.
-    pub fn set_redirector(&self, redirector: Redirector) {
-        self.shared.redirector.store(Some(Arc::new(redirector)));
     }
 
     /// Sets the locally unhealthy endpoints. Regardless of the cluster's health status, they get no new sessions while
@@ -394,7 +389,6 @@ fn share_with(config: Config, clock: Clock) -> Result<Shared, StartError> {
         bans: ArcSwap::default(),
         writer_leases: ArcSwap::default(),
         acme: None.into(),
-        redirector: None.into(),
         avoided: ArcSwap::default(),
         suspects: Mutex::default(),
         ejections: Arc::default(),

@@ -44,16 +44,19 @@ pub enum Version {
     Tls11,
     /// TLS 1.0 (RFC 2246) or SSL 3; only passed through.
     Tls10,
+    /// No TLS: the name is the `Host` of an HTTP request.
+    None,
 }
 
 impl Version {
     /// The value in the access log.
-    pub const fn as_str(self) -> &'static str {
+    pub const fn as_str(self) -> Option<&'static str> {
         match self {
-            Version::Tls12 => "1.2",
-            Version::Tls13 => "1.3",
-            Version::Tls11 => "1.1",
-            Version::Tls10 => "1.0",
+            Version::Tls12 => Some("1.2"),
+            Version::Tls13 => Some("1.3"),
+            Version::Tls11 => Some("1.1"),
+            Version::Tls10 => Some("1.0"),
+            Version::None => None,
         }
     }
 }
@@ -142,6 +145,12 @@ impl HelloReader {
         [&self.bytes, last].concat()
     }
 
+    /// Keeps bytes that are part of an HTTP request instead, and returns all that it has.
+    pub fn keep(&mut self, bytes: &[u8]) -> &[u8] {
+        self.bytes.extend_from_slice(bytes);
+        &self.bytes
+    }
+
     /// Bytes taken so far.
     pub fn taken(&self) -> usize {
         self.bytes.len()
@@ -193,7 +202,7 @@ impl Hello {
 }
 
 /// A server name as routes match it: in lower case, without a trailing dot.
-fn hostname(name: &str) -> Arc<str> {
+pub(super) fn hostname(name: &str) -> Arc<str> {
     name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase().into()
 }
 

@@ -1,11 +1,12 @@
 //! What a listening socket serves: one listener, or a TLS port with several.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use guideway_accounting::ListenerCounters;
 use guideway_plan::Plan;
 use guideway_plan::node::SocketKey;
-use guideway_plan::plan::{ListenerService, OpaqueListener};
+use guideway_plan::plan::{HostPattern, ListenerService, OpaqueListener, TlsHandling, TlsListener, TlsPort};
 
 use crate::core::plan_change::service;
 use crate::io::sockets::tuning::Tuning;
@@ -20,14 +21,30 @@ use crate::state::limits::accept::AcceptLimits;
 pub(crate) enum Service {
     /// To one listener, without inspection.
     Opaque(Rc<ListenerState>),
-    /// By SNI.
+    /// By SNI or `Host`.
     Tls(Rc<SniRouter>),
 }
 
 impl Service {
     /// Builds a socket's service from `plan`, reusing the unchanged parts of `previous`.
     pub(crate) fn of(plan: &Plan, key: SocketKey, previous: Option<&Service>, shared: &Shared) -> Option<Service> {
+        let by_name = |port: &Arc<TlsPort>| {
+            let previous = match previous {
+                Some(Service::Tls(router)) => Some(router),
+                Some(Service::Opaque(_)) | None => None,
+            };
+            let credentials = shared.credentials();
+            Service::Tls(SniRouter::of(
+                key,
+                port,
+                plan.seed,
+                &credentials,
+                &shared.timeouts,
+                previous,
+            ))
+        };
         Some(match service(plan, key)? {
+            ListenerService::Opaque(listener) if listener.redirects_to_https() => by_name(&port_of_redirect(listener)),
             ListenerService::Opaque(listener) => {
                 let previous = match previous {
                     Some(Service::Opaque(listener_state)) => Some(listener_state),
@@ -39,15 +56,7 @@ impl Service {
                 }
                 Service::Opaque(listener_state)
             }
-            ListenerService::Tls(port) => {
-                let previous = match previous {
-                    Some(Service::Tls(router)) => Some(router),
-                    Some(Service::Opaque(_)) | None => None,
-                };
-                let credentials = shared.credentials();
-                let defaults = &shared.timeouts;
-                Service::Tls(SniRouter::of(key, port, plan.seed, &credentials, defaults, previous))
-            }
+            ListenerService::Tls(port) => by_name(port),
         })
     }
 
@@ -94,6 +103,18 @@ impl Service {
             Service::Tls(_) => Tuning::default(),
         }
     }
+}
+
+/// A redirect that has its port to itself, as a port of plain HTTP without other names.
+fn port_of_redirect(listener: &OpaqueListener) -> Arc<TlsPort> {
+    let listeners = vec![TlsListener {
+        name: listener.name.clone(),
+        hostname: HostPattern::Any,
+        settings: Arc::clone(&listener.settings),
+        handling: TlsHandling::PlainHttp,
+        routes: Vec::new(),
+    }];
+    Arc::new(TlsPort { listeners })
 }
 
 /// The listener of a socket, unless it is a TLS port.

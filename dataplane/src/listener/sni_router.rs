@@ -1,4 +1,4 @@
-//! Routes the connections of a TLS port by SNI.
+//! Routes the connections of a TLS port by SNI, and those of a port of plain HTTP by `Host`.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -42,6 +42,7 @@ pub(crate) struct SniRouter {
     /// Whether some listener has `startTLS`. The request comes before the name, so it is answered for all of them.
     pub(crate) has_start_tls: bool,
     pub(crate) has_termination: bool,
+    pub(crate) is_http: bool,
     port: Arc<TlsPort>,
     socket: SocketKey,
     seed: Seed,
@@ -78,8 +79,8 @@ pub(crate) enum Termination {
 /// No route matches the server name.
 #[derive(Debug)]
 pub(crate) struct NoRoute {
-    /// The counters of the listener that matches the name, if any.
-    pub(crate) counters: Option<Rc<ListenerCounters>>,
+    /// The listener that matches the name, if any.
+    pub(crate) listener_state: Option<Rc<ListenerState>>,
 }
 
 impl SniRouter {
@@ -89,10 +90,8 @@ impl SniRouter {
             return AcceptLimits::default();
         };
         let namespace = &first.name.namespace;
-        let common = first.settings.accept_limits.iter().filter(|limit| {
-            (others.iter())
-                .all(|other| other.name.namespace == *namespace && other.settings.accept_limits.contains(limit))
-        });
+        let limits = first.settings.accept_limits.iter();
+        let common = limits.filter(|limit| others.iter().all(|other| other.settings.accept_limits.contains(limit)));
         AcceptLimits::new(namespace, common, scopes)
     }
 
@@ -123,8 +122,9 @@ impl SniRouter {
                 defaults,
             ),
             session_settings: Rc::new(SessionSettings::new(&settings, &BackendSettings::default(), defaults)),
-            has_start_tls: port.listeners.iter().any(|one| one.settings.start_tls.is_some()),
-            has_termination: (port.listeners.iter()).any(|one| one.handling != TlsHandling::Passthrough),
+            has_start_tls: port.listeners.iter().any(has_start_tls),
+            is_http: port.is_http(),
+            has_termination: (port.listeners.iter()).any(|one| matches!(one.handling, TlsHandling::Terminate { .. })),
             port: Arc::clone(port),
             socket,
             seed,
@@ -135,7 +135,8 @@ impl SniRouter {
             scope: previous.map(|router| router.scope.clone()).unwrap_or_default(),
             successor: OnceCell::new(),
         });
-        if let Some(previous) = previous {
+        // A session that has begun to read one protocol must not get a route of the other.
+        if let Some(previous) = previous.filter(|previous| previous.is_http == router.is_http) {
             router.take_over(previous);
             previous.successor.get_or_init(|| Rc::clone(&router));
         }
@@ -220,12 +221,12 @@ impl SniRouter {
                 let indexes = (index.unwrap_or_default(), route_index);
                 Ok(self.cached_route(indexes, listener, Some(route), None))
             }
-            Err(Unmatched::Listener) => Err(NoRoute { counters: None }),
+            Err(Unmatched::Listener) => Err(NoRoute { listener_state: None }),
             Err(Unmatched::Route(index)) => {
                 let listener = self.port.listeners.get(index);
                 let sni_route = listener.map(|listener| self.cached_route((index, None), listener, None, None));
                 Err(NoRoute {
-                    counters: sni_route.map(|sni_route| Rc::clone(&sni_route.listener_state.counters)),
+                    listener_state: sni_route.map(|sni_route| Rc::clone(&sni_route.listener_state)),
                 })
             }
         }
@@ -266,13 +267,17 @@ impl SniRouter {
         listener_state.keep_credentials(|| Arc::clone(&self.credentials));
         SniRoute {
             listener_state,
-            has_start_tls: listener.settings.start_tls.is_some(),
+            has_start_tls: has_start_tls(listener),
             termination: match &listener.handling {
-                TlsHandling::Passthrough => Termination::Endpoint,
+                TlsHandling::Passthrough | TlsHandling::PlainHttp => Termination::Endpoint,
                 TlsHandling::Terminate { .. } => Termination::Here(self.credentials.server(listener)),
             },
         }
     }
+}
+
+fn has_start_tls(listener: &TlsListener) -> bool {
+    listener.settings.start_tls.is_some() && listener.handling != TlsHandling::PlainHttp
 }
 
 /// The metric labels of a port: those of its only listener, or else `*:PORT` under the listeners' common Gateway, if

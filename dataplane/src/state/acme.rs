@@ -1,10 +1,9 @@
-//! The connections that go to the node's responder: the validations of pending ACME challenges, and redirects.
+//! The connections that go to the node's responder: the validations of pending ACME challenges.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::time::Duration;
 
 use crate::core::acme::ValidationRequest;
 
@@ -20,15 +19,6 @@ pub struct AcmeChallenges {
 pub trait AcmeResponder: Send + Sync {
     /// Takes a connection over. It is called on a worker thread, and must not block.
     fn take(&self, socket: OwnedFd);
-}
-
-/// Takes a connection to a listener that redirects, with the time that its client has for the request. It must not block.
-pub struct Redirector(pub Box<dyn Fn(OwnedFd, Duration) + Send + Sync>);
-
-impl fmt::Debug for Redirector {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Redirector")
-    }
 }
 
 impl fmt::Debug for AcmeChallenges {

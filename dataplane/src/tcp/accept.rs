@@ -74,16 +74,6 @@ impl Sessions {
             permit,
         } = match choice {
             Ok(first) => first,
-            Err(CloseReason::NoRoute)
-                if listener_state.settings.redirects_to_https
-                    && let Some(redirector) = self.shared.redirector.load_full() =>
-            {
-                (self.stats).close(&session, None, CloseReason::Redirected, Sockets::of_client(&socket));
-                let timeout = listener_state.settings.handshake_timeout;
-                redirector.0(socket, timeout.unwrap_or(self.shared.timeouts.handshake));
-                self.release_capacity();
-                return None;
-            }
             Err(reason) => {
                 let refusal = listener_state.refusal(reason, &self.shared);
                 self.reject(&session, socket, reason, refusal);
@@ -190,15 +180,25 @@ impl Sessions {
             now: self.clock.now(),
             needs_timer: false,
             needs_writable: false,
+            needs_turn: false,
+            needs_share: false,
         };
         let event = step(&mut preread);
         let Preread {
             needs_timer,
             needs_writable,
+            needs_turn,
+            needs_share,
             ..
         } = preread;
         if needs_writable {
             self.watch_writable(key);
+        }
+        if needs_turn {
+            self.yield_session(key);
+        }
+        if needs_share {
+            self.wait_queue.queue(&self.records, key);
         }
         if needs_timer {
             self.timers.arm_preread(&mut self.records, key);

@@ -331,6 +331,9 @@ impl Sessions {
             };
             let event = match outcome {
                 WaitOutcome::Waiting => self.leave_queue(key, &mut full),
+                WaitOutcome::Admitted if self.records.get(key).is_some_and(Record::is_answering) => {
+                    self.preread(key, |preread| preread.advance_answer())
+                }
                 WaitOutcome::Admitted => self.connect_after_wait(key),
                 WaitOutcome::EndpointFull => self.fail_for_limit(key),
                 WaitOutcome::Refused(reason) => self.refuse_waiting(key, reason),
@@ -354,8 +357,8 @@ impl Sessions {
     /// Refuses a session that has waited for a share of a cluster-wide limit in vain.
     fn refuse_waiting(&mut self, key: Key, reason: CloseReason) -> Option<Event> {
         let record = self.records.get(key)?;
-        let refusal = record.dial.as_ref()?.listener_state.refusal(reason, &self.shared);
-        sockets::refuse(&record.client.socket, refusal);
+        let refusal = (record.dial.as_ref()).map(|dial| dial.listener_state.refusal(reason, &self.shared));
+        sockets::refuse(&record.client.socket, refusal.unwrap_or_default());
         Some(Event::Killed(reason))
     }
 

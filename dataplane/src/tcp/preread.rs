@@ -50,6 +50,10 @@ pub(super) struct Preread<'a> {
     pub(super) needs_timer: bool,
     /// Set when the client's socket must be watched for writability.
     pub(super) needs_writable: bool,
+    /// Set when the socket may have more, and other sessions should run first.
+    pub(super) needs_turn: bool,
+    /// Set when the node's own answer must wait for a share of a cluster-wide limit.
+    pub(super) needs_share: bool,
 }
 
 impl Preread<'_> {
@@ -59,8 +63,10 @@ impl Preread<'_> {
         if self.record.is_reading_header() {
             return self.read_header();
         }
-        match self.record.tls.as_ref()?.stage {
+        match &self.record.tls.as_ref()?.stage {
+            Stage::Hello(router, _) if router.is_http => self.read_request(&[]),
             Stage::Hello(..) => self.read_hello(),
+            Stage::Answering(_) => self.advance_answer(),
             Stage::Handshake(_) => self.advance_handshake(),
             Stage::Dialing | Stage::Settled => None,
         }
@@ -70,6 +76,15 @@ impl Preread<'_> {
     pub(super) fn expire(&mut self) -> Option<Event> {
         if self.record.is_reading_header() {
             return self.header_expired();
+        }
+        if let Stage::Answering(answer) = &self.record.tls.as_ref()?.stage {
+            let is_waiting = self.record.waits_for_share();
+            let reason = if is_waiting {
+                CloseReason::ConnectionLimit
+            } else {
+                CloseReason::WriteStall
+            };
+            return Some(answer.end(refused(reason, false)));
         }
         if let Some(event) = self.pass_plaintext(None) {
             return Some(event);
@@ -132,9 +147,12 @@ impl Preread<'_> {
     pub(super) fn read_hello_after_header(&mut self, first: &[u8]) -> Option<Event> {
         let record = &mut *self.record;
         let tls = record.tls.as_mut()?;
-        let Stage::Hello(_, reader) = &mut tls.stage else {
+        let Stage::Hello(router, reader) = &mut tls.stage else {
             return None;
         };
+        if router.is_http {
+            return self.read_request(first);
+        }
         match tls.client_start.read(&mut record.client, first) {
             Preamble::Absent => {}
             Preamble::Consumed => return self.read_hello(),
@@ -216,9 +234,9 @@ impl Preread<'_> {
         let sni_route = match sni_route {
             Ok(sni_route) => sni_route,
             Err(unmatched) => {
-                if let Some(counters) = unmatched.counters {
+                if let Some(listener_state) = unmatched.listener_state {
                     tls.stage = Stage::Settled;
-                    self.stats.routed(&mut record.stats, &counters);
+                    self.stats.routed(&mut record.stats, &listener_state.counters);
                 }
                 let reason = if named {
                     CloseReason::NoSniMatch
@@ -246,7 +264,7 @@ impl Preread<'_> {
     }
 
     /// Gives a session to the listener and route that its ClientHello selects.
-    fn route(&mut self, sni_route: &SniRoute) -> Option<Result<(), CloseReason>> {
+    pub(super) fn route(&mut self, sni_route: &SniRoute) -> Option<Result<(), CloseReason>> {
         let record = &mut *self.record;
         let tls = record.tls.as_mut()?;
         tls.stage = Stage::Settled;

@@ -274,7 +274,7 @@ impl Sessions {
     }
 
     /// Adds a session to the run queue.
-    fn yield_session(&mut self, key: Key) {
+    pub(super) fn yield_session(&mut self, key: Key) {
         if let Some(record) = self.records.get_mut(key)
             && !record.queued
         {

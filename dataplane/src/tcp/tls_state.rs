@@ -12,6 +12,7 @@ use crate::core::postgres::Negotiation;
 use crate::core::session::Side;
 use crate::core::time::Micros;
 use crate::listener::sni_router::SniRouter;
+use crate::tcp::http_preread::Answer;
 use crate::tcp::record::{Port, Record};
 use crate::tcp::start_tls::{ClientStart, SslRequest};
 use crate::tls::server::Server;
@@ -39,8 +40,10 @@ pub(super) struct Tls {
 
 #[derive(Debug)]
 pub(super) enum Stage {
-    /// Reading the ClientHello.
+    /// Reading the ClientHello, or on a port of plain HTTP the first request.
     Hello(Rc<SniRouter>, Box<HelloReader>),
+    /// Sending the node's own response to that request.
+    Answering(Answer),
     /// Handshaking with the client.
     Handshake(Option<Arc<Server>>),
     /// Connecting with a plaintext stream, to which a BackendTLSPolicy may apply.
@@ -103,6 +106,11 @@ impl Record {
         Side::BOTH.into_iter().all(|side| !self.terminates_tls(side))
     }
 
+    /// Whether the node itself answers the client's HTTP request.
+    pub(super) fn is_answering(&self) -> bool {
+        (self.tls.as_ref()).is_some_and(|tls| matches!(tls.stage, Stage::Answering(_)))
+    }
+
     /// The close reason of a lingering session.
     pub(super) fn linger_reason(&self) -> Option<CloseReason> {
         self.tls.as_ref()?.linger_reason
@@ -112,7 +120,7 @@ impl Record {
     pub(super) fn unrouted(&self) -> Option<usize> {
         match &self.tls.as_ref()?.stage {
             Stage::Hello(_, reader) => Some(reader.taken()),
-            Stage::Handshake(_) | Stage::Dialing | Stage::Settled => None,
+            Stage::Answering(_) | Stage::Handshake(_) | Stage::Dialing | Stage::Settled => None,
         }
     }
 

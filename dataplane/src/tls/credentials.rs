@@ -135,7 +135,7 @@ impl Credentials {
                 let key = (keys(certificates), ServerSettings::of(&listener.settings));
                 self.servers.get(&key)?.clone()
             }
-            TlsHandling::Passthrough => None,
+            TlsHandling::Passthrough | TlsHandling::PlainHttp => None,
         }
     }
 

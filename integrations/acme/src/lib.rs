@@ -38,7 +38,7 @@ use guideway_state::{Command, Outcome};
 use tokio::sync::watch;
 
 pub use crate::controller::run;
-pub use crate::responder::{Responder, redirect, token};
+pub use crate::responder::{Responder, token};
 pub use crate::schedule::is_recent;
 
 /// The ACME client's interface to its node.

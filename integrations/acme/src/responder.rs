@@ -1,6 +1,4 @@
-//! Answers TLS-ALPN-01 and HTTP-01 challenges, and redirects HTTP requests to HTTPS.
-
-mod redirect;
+//! Answers TLS-ALPN-01 and HTTP-01 challenges.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -24,8 +22,6 @@ use rustls_pki_types::PrivatePkcs8KeyDer;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio_rustls::LazyConfigAcceptor;
-
-pub use self::redirect::redirect;
 
 const PROTOCOL: &[u8] = b"acme-tls/1";
 const PATH: &str = "/.well-known/acme-challenge/";
@@ -110,19 +106,18 @@ impl Responder {
             }
             response
         };
-        serve_once(stream, REQUEST_BYTES, answer).await
+        serve_once(stream, answer).await
     }
 }
 
-/// Answers one request whose head has at most so many bytes, and closes the connection.
+/// Answers one request, and closes the connection.
 async fn serve_once(
     stream: TcpStream,
-    head_bytes: usize,
     answer: impl Fn(&Request<Incoming>) -> Response<Full<Bytes>>,
 ) -> hyper::Result<()> {
     let service = service_fn(|request| std::future::ready(Ok::<_, Infallible>(answer(&request))));
     let mut server = hyper::server::conn::http1::Builder::new();
-    server.keep_alive(false).half_close(true).max_buf_size(head_bytes);
+    server.keep_alive(false).half_close(true).max_buf_size(REQUEST_BYTES);
     server.serve_connection(TokioIo::new(stream), service).await
 }
 

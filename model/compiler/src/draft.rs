@@ -155,7 +155,8 @@ impl DraftBuilder<'_> {
             let Some(listener) = owner.listeners.iter().find(|listener| listener.name == claim.listener) else {
                 continue;
             };
-            if !by_name {
+            // A TCP listener that redirects has the port to itself until a site joins it.
+            if !by_name || (winners.len() == 1 && listener.protocol == "TCP") {
                 let point = (claim.point(), HostKey::any());
                 let winner = self.state.index().carried.first(&point);
                 let winner = winner.filter(|_| gateway_tls::refusal(self.state, &owner, listener).is_none());
@@ -173,7 +174,10 @@ impl DraftBuilder<'_> {
 
     fn tls(&mut self, claim: &Claim, owner: &Owner<'_>, listener: &Listener) -> TlsDraft {
         let mut routes = self.routes(&claim.point());
-        let mut handling = TlsHandling::Passthrough;
+        let mut handling = match claim.preread.is_http {
+            true => TlsHandling::PlainHttp,
+            false => TlsHandling::Passthrough,
+        };
         let mut settings = self.settings(owner, listener);
         if gateway_tls::refusal(self.state, owner, listener).is_some() {
             routes.clear();

@@ -68,9 +68,11 @@ pub fn expand(service: &ExposedService, naming: Naming) -> Result<Expansion, Err
 
 /// The kinds of the parts whose settings a service shows, for a check of permissions. It does not expand the service.
 pub fn part_kinds(spec: &ExposedServiceSpec) -> Vec<Kind> {
+    let http_ports = spec.plain_http_ports().len();
+    let has_both_ports = (1..spec.ports.len()).contains(&http_ports);
     let route = match spec.protocol.as_deref() {
         Some("UDP") => Kind::UdpRoute,
-        _ if spec.hostnames.is_empty() => Kind::TcpRoute,
+        _ if spec.hostnames.is_empty() || http_ports == spec.ports.len() => Kind::TcpRoute,
         _ => Kind::TlsRoute,
     };
     let has_backend_policy = !spec.backend_policy.is_empty()
@@ -86,6 +88,7 @@ pub fn part_kinds(spec: &ExposedServiceSpec) -> Vec<Kind> {
         (Kind::Gateway, true),
         (Kind::Backend, !spec.redirect_to_https),
         (route, !spec.redirect_to_https),
+        (Kind::TcpRoute, has_both_ports),
         (Kind::BackendTrafficPolicy, has_backend_policy),
         (Kind::BackendTlsPolicy, !spec.backend_tls.is_empty()),
         (Kind::ClientTrafficPolicy, has_client_policy),
@@ -111,14 +114,25 @@ impl Service<'_> {
             let health = self.health_checks()?;
             push(Kind::Backend, self.name, self.backend(health.of_backend)?);
             push(Kind::Gateway, self.name, self.gateway(listeners));
-            let routes = self.routes(listeners);
-            let kind = self.protocol.route_kind();
-            let targets = Value::from_iter(routes.iter().map(|(name, _)| manifest::target(kind, name)));
-            for (name, route) in routes {
+            let (mut targets, mut http_targets) = (Vec::new(), Vec::new());
+            for (kind, name, route) in self.routes(listeners) {
+                match kind == Kind::TcpRoute && health.of_http_ports.is_some() {
+                    true => http_targets.push(manifest::target(kind, &name)),
+                    false => targets.push(manifest::target(kind, &name)),
+                }
                 push(kind, &name, route);
             }
-            if let Some(policy) = with_targets(targets, self.backend_settings(health.of_policy)?) {
+            if let Some(policy) = with_targets(targets.into(), self.backend_settings(health.of_policy)?) {
                 push(Kind::BackendTrafficPolicy, self.name, policy);
+            }
+            if let Some(check) = health.of_http_ports
+                && let Some(policy) = with_targets(http_targets.into(), self.backend_settings(check)?)
+            {
+                push(
+                    Kind::BackendTrafficPolicy,
+                    &format!("{}-{}", self.name, self.http_ports[0]),
+                    policy,
+                );
             }
             let targets = json!([manifest::target(Kind::Backend, self.name)]);
             if let Some(policy) = with_targets(targets, json!(self.spec.backend_tls)) {
@@ -156,28 +170,56 @@ impl Service<'_> {
         manifest::gateway(&self.spec.addresses, listeners.collect())
     }
 
-    /// The names and specs of the routes: one, or one for each port if that leads to the same port of the servers.
-    fn routes(&self, listeners: &[Slot]) -> Vec<(String, Value)> {
-        let hostnames = match self.is_default_site() {
-            true => &[][..],
-            false => &self.hostnames,
-        };
-        let route = manifest::route(self.name, hostnames);
+    /// The kinds, names and specs of the routes: one, or one for each port if that leads to the same port of the servers.
+    fn routes(&self, listeners: &[Slot]) -> Vec<(Kind, String, Value)> {
+        if self.protocol == Protocol::Tls {
+            return self.routes_of_site();
+        }
+        let kind = self.protocol.route_kind();
         if !self.has_route_per_port() {
-            return vec![(self.name.to_owned(), route)];
+            return vec![(kind, self.name.to_owned(), manifest::route(self.name, &[]))];
         }
         let of_port = |listener: &Slot| {
-            let mut route = route.clone();
-            route["parentRefs"][0]["port"] = json!(listener.port);
-            route["rules"][0]["backendRefs"][0]["port"] = json!(listener.port);
             // A route follows the name of its listener, so that it too stays with its port.
             let name = match listener.name.eq_ignore_ascii_case(listener.protocol) {
                 true => self.name.to_owned(),
                 false => format!("{}-{}", self.name, listener.port),
             };
-            (name, route)
+            (kind, name, self.route_of_port(listener.port, &[]))
         };
         listeners.iter().map(of_port).collect()
+    }
+
+    /// A TLSRoute, and a TCPRoute for each plain HTTP port. The first route has the name of the service.
+    fn routes_of_site(&self) -> Vec<(Kind, String, Value)> {
+        let hostnames = match self.is_default_site() {
+            true => &[][..],
+            false => &self.hostnames,
+        };
+        let mut routes = Vec::from_iter(self.tls_port().map(|port| {
+            let route = match self.has_route_per_port() {
+                true => self.route_of_port(port, hostnames),
+                false => manifest::route(self.name, hostnames),
+            };
+            (Kind::TlsRoute, self.name.to_owned(), route)
+        }));
+        for &port in &self.http_ports {
+            let name = match routes.is_empty() {
+                true => self.name.to_owned(),
+                false => format!("{}-{port}", self.name),
+            };
+            routes.push((Kind::TcpRoute, name, self.route_of_port(port, &[])));
+        }
+        routes
+    }
+
+    fn route_of_port(&self, port: u16, hostnames: &[String]) -> Value {
+        let mut route = manifest::route(self.name, hostnames);
+        route["parentRefs"][0]["port"] = json!(port);
+        if self.has_route_per_port() {
+            route["rules"][0]["backendRefs"][0]["port"] = json!(port);
+        }
+        route
     }
 
     fn backend_settings(&self, health_check: Value) -> Result<Value, Error> {

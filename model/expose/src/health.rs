@@ -10,10 +10,12 @@ use crate::check::Check;
 use crate::service::Service;
 use crate::{Error, Forwarding, invalid, settings};
 
-/// `healthCheck` of the two parts; null for none.
+/// `healthCheck` of the parts; null for none.
 pub(crate) struct HealthChecks {
     pub(crate) of_backend: Value,
     pub(crate) of_policy: Value,
+    /// That of the plain HTTP ports, if they have their own.
+    pub(crate) of_http_ports: Option<Value>,
 }
 
 /// A field that refines `check`: its path and its value.
@@ -41,8 +43,13 @@ impl Service<'_> {
             refinements.push(("backendPolicy.healthCheck", health));
             of_policy = self.refined_check(&refinements)?;
         }
-        self.check_options(if of_policy.is_null() { &of_backend } else { &of_policy })?;
-        Ok(HealthChecks { of_backend, of_policy })
+        let in_force = if of_policy.is_null() { &of_backend } else { &of_policy };
+        self.check_options(in_force)?;
+        Ok(HealthChecks {
+            of_http_ports: self.check_of_http_ports(in_force),
+            of_backend,
+            of_policy,
+        })
     }
 
     fn refined_check(&self, refinements: &[Refinement<'_>]) -> Result<Value, Error> {
@@ -74,6 +81,7 @@ impl Service<'_> {
         {
             settings::add(&mut health["active"]["secretRef"]["name"], &json!(name), "checkSecret")?;
         }
+        self.aim_http_check(&mut health);
         Ok(health)
     }
 

@@ -10,6 +10,7 @@ mod collapse;
 mod endpoints;
 mod expand;
 mod health;
+mod http_ports;
 mod listeners;
 mod manifest;
 mod naming;

@@ -29,6 +29,7 @@ pub(crate) struct Slot {
 /// The key under which a listener keeps its name.
 pub(crate) fn identity(protocol: &str, port: u16, hostname: Option<&str>) -> String {
     let prefix = match protocol {
+        Listener::HTTP => return format!("http/{port}/{}", hostname.unwrap_or(ANY_HOSTNAME)),
         Listener::QUIC => "quic/",
         "UDP" => "udp/",
         _ => "",
@@ -89,7 +90,7 @@ impl Slot {
 
     /// The names for a new listener whose position gives it one that is taken.
     fn other_names(&self) -> impl Iterator<Item = String> + use<> {
-        let prefix = self.protocol.to_lowercase();
+        let prefix = self.protocol.trim_start_matches("guideway.dev/").to_lowercase();
         let first = match self.protocol {
             "TCP" | "UDP" => u32::from(self.port),
             _ => 1,
@@ -147,9 +148,13 @@ impl Service<'_> {
                     port,
                     hostname: (hostname != ANY_HOSTNAME).then(|| hostname.clone()),
                 };
-                slots.push(slot(format!("{prefix}-{number}"), protocol));
-                if self.spec.quic {
-                    slots.push(slot(format!("quic-{number}"), Listener::QUIC));
+                match self.http_ports.iter().position(|http| *http == port) {
+                    Some(0) => slots.push(slot(format!("http-{number}"), Listener::HTTP)),
+                    Some(_) => slots.push(slot(format!("http-{number}-{port}"), Listener::HTTP)),
+                    None => {
+                        slots.push(slot(format!("{prefix}-{number}"), protocol));
+                        slots.extend(self.spec.quic.then(|| slot(format!("quic-{number}"), Listener::QUIC)));
+                    }
                 }
             }
         }

@@ -13,7 +13,7 @@ const FLAGS: [(&str, &str); 8] = [
 ];
 
 /// The fields that have no flag.
-const WITHOUT_FLAG: [&str; 4] = ["protocol", "deny", "backend", "backendTLS"];
+const WITHOUT_FLAG: [&str; 5] = ["protocol", "httpPorts", "deny", "backend", "backendTLS"];
 
 /// The terms in which the user has written the request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

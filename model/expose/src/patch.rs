@@ -145,10 +145,11 @@ impl Update<'_> {
         let protocol = stored.protocol.as_deref();
         let has_other_affinity =
             settings::get(&stored.backend_policy, "affinity.type").is_some_and(|kind| kind != "ClientIP");
-        let rules: [(bool, &[&str]); 10] = [
+        let rules: [(bool, &[&str]); 11] = [
             (self.sets("hostnames") && protocol == Some("TCP"), &["protocol"]),
             (self.clears("hostnames") && protocol == Some("TLS"), &["protocol"]),
             (self.sets("certificate") || self.clears("acme"), &["acme", "issuer"]),
+            (self.clears("hostnames"), &["httpPorts"]),
             (self.sets("acme"), &["certificate"]),
             (
                 self.sets("allow") || self.clears("allow"),

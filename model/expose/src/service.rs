@@ -29,6 +29,8 @@ pub(crate) struct Service<'a> {
     pub(crate) naming: Naming,
     pub(crate) protocol: Protocol,
     pub(crate) hostnames: Vec<String>,
+    /// The ports of a site that are plain HTTP.
+    pub(crate) http_ports: Vec<u16>,
     /// `endpoints` and then `standby`, with their weights.
     pub(crate) endpoints: Vec<BackendEndpoint>,
     pub(crate) acl: Option<Authorization>,
@@ -60,6 +62,7 @@ impl<'a> Service<'a> {
             hostnames: list("hostnames", &spec.hostnames, |name| {
                 not_empty(&name.to_ascii_lowercase())
             })?,
+            http_ports: spec.plain_http_ports(),
             endpoints: listed,
             acl: acl(spec)?,
             check: text("check", spec.check.as_deref(), check::parse)?,
@@ -78,6 +81,7 @@ impl<'a> Service<'a> {
             read.check_redirect()?;
         } else {
             read.check_tls()?;
+            read.check_http_ports()?;
             read.check_servers()?;
             read.apply_weights()?;
         }
@@ -156,8 +160,7 @@ impl<'a> Service<'a> {
     fn check_servers(&self) -> Result<(), Error> {
         let spec = self.spec;
         let has_several_ports = spec.ports.len() > 1;
-        let [hostnames, single_writer, affinity] =
-            ["hostnames", "singleWriter", "affinity"].map(|field| self.naming.of(field));
+        let [single_writer, affinity] = ["singleWriter", "affinity"].map(|field| self.naming.of(field));
         let without_port = self.endpoints.iter().filter(|endpoint| endpoint.port == 0).count();
         let with_port = self.endpoints.len() - without_port;
         let (field, rule) = if spec.endpoints.is_empty() && !self.has_srv_endpoints() {
@@ -171,8 +174,8 @@ impl<'a> Service<'a> {
             ("backend.singleWriter", format!("needs {single_writer}"))
         } else if spec.affinity == Some(false) && spec.affinity_group.is_some() {
             ("affinityGroup", format!("contradicts {affinity}; remove one of them"))
-        } else if has_several_ports && (self.protocol == Protocol::Tls || spec.single_writer) {
-            ("ports", format!("must be one port with {hostnames} or {single_writer}"))
+        } else if has_several_ports && spec.single_writer {
+            ("ports", format!("must be one port with {single_writer}"))
         } else if has_several_ports && with_port > 0 && without_port > 0 {
             let rule = "with several ports, give a port for every endpoint or for none";
             ("endpoints", rule.to_owned())

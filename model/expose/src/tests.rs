@@ -358,3 +358,21 @@ fn a_rule_names_other_settings_in_the_terms_of_the_request() {
     }
     assert_eq!(Naming::Flags.of("checkSecret"), "--check-secret");
 }
+
+#[test]
+fn a_site_with_plain_http_collapses_to_itself() {
+    let specs = [
+        json!({"ports": [80], "endpoints": ["10.0.0.1:8080"]}),
+        json!({"ports": [80], "httpPorts": [], "endpoints": ["10.0.0.1:80"]}),
+        json!({"ports": [80, 443], "endpoints": ["10.0.0.1"], "quic": true}),
+        json!({"ports": [443, 80], "endpoints": ["10.0.0.1"], "check": "https:/healthz", "proxyProtocol": "V2"}),
+        json!({"ports": [80, 443], "endpoints": ["10.0.0.1"], "check": "http:/healthz"}),
+        json!({"ports": [80, 443], "endpoints": ["10.0.0.1:8080"], "certificate": "shop"}),
+        json!({"ports": [80, 8080, 443], "httpPorts": [80, 8080], "endpoints": ["10.0.0.1"]}),
+    ];
+    for mut spec in specs {
+        spec["hostnames"] = json!(["shop.example", "*.shop.example"]);
+        let parts = db(spec.clone()).unwrap_or_else(|error| panic!("{spec}: {error}"));
+        assert_eq!(json!(collapsed(&parts).expect("a service").spec), spec);
+    }
+}

@@ -60,7 +60,7 @@ pub struct Listener {
 pub enum ListenerService {
     /// TCP and UDP: one listener owns the port, and one route gets all its traffic.
     Opaque(OpaqueListener),
-    /// TLS, and on a UDP socket QUIC: the SNI selects the listener and the route.
+    /// TLS, plain HTTP, and on a UDP socket QUIC: the SNI or the `Host` selects the listener and the route.
     Tls(Arc<TlsPort>),
 }
 
@@ -206,6 +206,13 @@ impl Plan {
     }
 }
 
+impl OpaqueListener {
+    /// Whether it answers HTTP requests with a redirect, in place of a route.
+    pub fn redirects_to_https(&self) -> bool {
+        self.route.is_none() && self.settings.redirects_to_https
+    }
+}
+
 impl Route {
     fn forget_past(&mut self) {
         if !self.pool.past.is_empty() {
@@ -215,9 +222,14 @@ impl Route {
 }
 
 impl ListenerService {
-    /// Whether it answers HTTP requests with a redirect, in place of a route.
-    pub fn redirects_to_https(&self) -> bool {
-        matches!(self, ListenerService::Opaque(listener) if listener.route.is_none() && listener.settings.redirects_to_https)
+    /// Whether one of its listeners answers HTTP requests with a redirect, in place of a route.
+    pub fn redirects_to_https(&self, name: &ListenerName) -> bool {
+        match self {
+            ListenerService::Opaque(listener) => listener.redirects_to_https(),
+            ListenerService::Tls(port) => {
+                (port.listeners.iter()).any(|one| one.name == *name && one.redirects_to_https())
+            }
+        }
     }
 
     /// The Gateway API listeners that share this socket group.

@@ -14,14 +14,15 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, CertificateRevocationListDer};
 use webpki::{BorrowedCertRevocationList, EndEntityCert, anchor_from_trusted_cert};
 
-use crate::pem::{UNREADABLE, describe_pem_error, read_authorities, read_blocks, unusable};
+use crate::level;
+use crate::pem::{UNREADABLE, check_whole, describe_pem_error, read_authorities, read_blocks, unusable};
 use crate::resource::{Blob, ConfigMap, Secret};
 
 pub use self::client::ClientIdentity;
 pub use self::content::{Content, Unusable};
 pub use self::facts::{certificate_info, not_before};
 pub use self::key::InvalidKey;
-pub use crate::pem::{InvalidPem, authorities_of_pem};
+pub use crate::pem::{InvalidPem, authorities_of_pem, normalized};
 pub use crate::resource::sealed::{CertificateInfo, SecretInfo};
 
 /// Maximum chain length; longer chains are rejected. Clients have lower limits.
@@ -120,39 +121,62 @@ pub fn of_secret(secret: &Secret) -> Result<ServerCertificate, InvalidCertificat
         .data
         .get(Secret::TLS_PRIVATE_KEY)
         .ok_or(key_fault(InvalidKey::Missing))?;
-    let private = key::read_private(&pem.0).map_err(key_fault)?;
+    let key = normalized(&pem.0);
+    let private = key::read_private(&key).map_err(key_fault)?;
     let leaf = CertificateDer::from(chain[0].as_slice());
     let (dns_names, public) = read_leaf(&leaf).map_err(|problem| InvalidCertificate::Chain { problem })?;
     if !private.belongs_to(&public) {
         return Err(InvalidCertificate::KeyOfAnother);
     }
-    Ok(ServerCertificate {
-        chain,
-        key: pem.0.clone(),
-        dns_names,
-    })
+    Ok(ServerCertificate { chain, key, dns_names })
+}
+
+/// Like [`of_secret`] for a Secret that is being written, and refuses one of which a part would be skipped. A Secret that an earlier
+/// release has stored so is still served.
+///
+/// # Errors
+/// If the Secret is invalid. The error contains none of its data.
+pub fn of_new_secret(secret: &Secret) -> Result<ServerCertificate, InvalidCertificate> {
+    let data = |key| {
+        secret
+            .data
+            .get(key)
+            .filter(|_| secret.secret_type == Secret::TLS)
+            .map_or(&[][..], |blob| &blob.0)
+    };
+    check_whole(data(Secret::TLS_CERTIFICATE)).map_err(|problem| InvalidCertificate::Chain { problem })?;
+    key::check_one(data(Secret::TLS_PRIVATE_KEY)).map_err(|problem| InvalidCertificate::Key { problem })?;
+    of_secret(secret)
 }
 
 /// DER of the certificate authorities in `ca.crt` of a ConfigMap.
 ///
 /// # Errors
 /// If the bundle is missing or invalid.
-pub fn authorities_of_config_map(map: &ConfigMap) -> Result<Vec<Vec<u8>>, InvalidPem> {
+pub fn authorities_of_config_map(map: &ConfigMap, level: u32) -> Result<Vec<Vec<u8>>, InvalidPem> {
     let text = map.data.get(AUTHORITIES_KEY).map(String::as_bytes);
     let bytes = map.binary_data.get(AUTHORITIES_KEY).map(|blob| blob.0.as_slice());
-    read_authorities(text.or(bytes))
+    match text.or(bytes) {
+        Some(pem) if level >= level::WHOLE_PEM_FILES => authorities_of_pem(pem),
+        pem => read_authorities(pem),
+    }
 }
 
 /// The CRLs in a ConfigMap's `ca.crl`, as DER.
 ///
 /// # Errors
 /// If the CRLs are missing or invalid.
-pub fn revocations_of_config_map(map: &ConfigMap) -> Result<Vec<Vec<u8>>, InvalidRevocationList> {
+pub fn revocations_of_config_map(map: &ConfigMap, level: u32) -> Result<Vec<Vec<u8>>, InvalidRevocationList> {
     let text = map.data.get(REVOCATIONS_KEY).map(String::as_bytes);
     let bytes = map.binary_data.get(REVOCATIONS_KEY).map(|blob| blob.0.as_slice());
     let pem = text.or(bytes).ok_or(InvalidRevocationList::Missing)?;
+    let pem = if level >= level::WHOLE_PEM_FILES {
+        normalized(pem)
+    } else {
+        pem.to_vec()
+    };
     let mut found = Vec::new();
-    for block in CertificateRevocationListDer::pem_slice_iter(pem) {
+    for block in CertificateRevocationListDer::pem_slice_iter(&pem) {
         if found.len() == MAX_CRLS {
             return Err(InvalidRevocationList::TooMany { most: MAX_CRLS });
         }
@@ -175,7 +199,13 @@ pub fn revocations_of_config_map(map: &ConfigMap) -> Result<Vec<Vec<u8>>, Invali
 /// # Errors
 /// If the bundle is missing or invalid.
 pub fn authorities_of_secret(secret: &Secret) -> Result<Vec<Vec<u8>>, InvalidPem> {
-    read_authorities(secret.data.get(AUTHORITIES_KEY).map(|blob| blob.0.as_slice()))
+    read_authorities(
+        secret
+            .data
+            .get(AUTHORITIES_KEY)
+            .map(|blob| normalized(&blob.0))
+            .as_deref(),
+    )
 }
 
 impl std::fmt::Debug for ServerCertificate {
@@ -188,7 +218,7 @@ impl std::fmt::Debug for ServerCertificate {
 }
 
 fn read_chain(pem: Option<&Blob>) -> Result<Vec<Vec<u8>>, InvalidPem> {
-    let chain = read_blocks(pem.map(|blob| blob.0.as_slice()), MAX_CHAIN_LENGTH)?;
+    let chain = read_blocks(pem.map(|blob| normalized(&blob.0)).as_deref(), MAX_CHAIN_LENGTH)?;
     for (index, certificate) in chain.iter().enumerate().skip(1) {
         // Clients verify intermediates, so only check the outer DER structure.
         if !der::is_one_sequence(certificate) {

@@ -143,3 +143,9 @@ pub const STORED_SERVICES: u32 = 12;
 
 /// Introduced changes that are checked at their commit. From this level on, Drains, API tokens and their role bindings make no revision.
 pub const CHECKED_CHANGES: u32 = 12;
+
+/// Introduced listeners that route by `Host`, one address for the sites of a namespace, and the settings that belong to a shared port.
+pub const SHARED_SITES: u32 = 12;
+
+/// From this level on, no PEM block of a ConfigMap is skipped.
+pub const WHOLE_PEM_FILES: u32 = 12;

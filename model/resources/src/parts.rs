@@ -12,6 +12,10 @@ pub const LABEL: &str = "guideway.dev/expose";
 /// ExposedService has that of its Backend, so that an export keeps it.
 pub const NO_LOOPBACK: &str = "guideway.dev/no-loopback";
 
+/// The annotation of a Gateway with the name of the Secret that its listeners serve for as long as their own does not exist. A service
+/// that changes to ACME keeps its certificate by it until the order succeeds.
+pub const PREVIOUS_CERTIFICATE: &str = "guideway.dev/previous-certificate";
+
 /// The kinds of the parts, in the order of their deletion.
 pub const KINDS: [Kind; 9] = [
     Kind::BackendTrafficPolicy,
@@ -25,7 +29,7 @@ pub const KINDS: [Kind; 9] = [
     Kind::AcmeCertificate,
 ];
 
-/// Whether a part of the service can have this kind and name: the service's own, or for a route that with a port.
+/// Whether a part of the service can have this kind and name: the service's own, or for a route and its policy that with a port.
 pub fn can_be_named(service: &str, kind: Kind, name: &str) -> bool {
     let Some(suffix) = name.strip_prefix(service) else {
         return false;
@@ -34,7 +38,7 @@ pub fn can_be_named(service: &str, kind: Kind, name: &str) -> bool {
         return KINDS.contains(&kind);
     }
     let has_port = suffix.strip_prefix('-').is_some_and(|port| port.parse::<u16>().is_ok());
-    has_port && matches!(kind, Kind::TcpRoute | Kind::UdpRoute)
+    has_port && matches!(kind, Kind::TcpRoute | Kind::UdpRoute | Kind::BackendTrafficPolicy)
 }
 
 /// The service that an object's label names, whether that is stored or not.

@@ -94,7 +94,7 @@ pub fn seal(
     secret.fill_defaults();
     // A stored version that fails to decrypt can still be replaced.
     let opened = stored.and_then(|stored| contents(stored, sealer).ok().flatten());
-    let mut facts = SecretInfo::of(&secret);
+    let mut facts = SecretInfo::of_new(&secret);
     if certificate::of_secret(&secret).is_ok_and(|certificate| sealer.has_wrong_key(&certificate)) {
         facts.certificate = Err(InvalidCertificate::KeyOfAnother.to_string());
     }

@@ -78,7 +78,7 @@ pub fn inventory_with(state: &State, plan: Option<&Plan>, problems: &Problems) -
     for listener in plan.into_iter().flat_map(|plan| &plan.listeners) {
         for (name, served) in served_routes(&listener.service) {
             let availability = match served.as_slice() {
-                [] if !listener.service.redirects_to_https() => Availability::Inactive,
+                [] if !listener.service.redirects_to_https(name) => Availability::Inactive,
                 _ => Availability::Up,
             };
             items.insert(Key::Listener(name.clone()), Item::of(availability));

@@ -234,6 +234,7 @@ impl<'a> Reviewer<'a> {
         let sni = self.request.sni.as_deref();
         let server_name = match sni {
             Some(name) => format!("server name {name:?}"),
+            None if port.is_http() => "a request without Host".to_owned(),
             None => "a ClientHello without server name".to_owned(),
         };
         let into = self.sees;
@@ -255,9 +256,10 @@ impl<'a> Reviewer<'a> {
             Ok((listener, route)) => {
                 self.taken_by(socket, &server_name, listener);
                 let found = listener.routes.iter().find(|(_, other)| std::ptr::eq(other, route));
+                let kind = if port.is_http() { "TCPRoute" } else { "TLSRoute" };
                 let pattern = found.map(|(pattern, _)| messages::pattern(pattern)).unwrap_or_default();
                 self.add_step(format!(
-                    "TLSRoute {}/{} carries {pattern} there, the most specific match",
+                    "{kind} {}/{} carries {pattern} there, the most specific match",
                     route.namespace, route.name
                 ));
                 Some(route)
@@ -270,6 +272,11 @@ impl<'a> Reviewer<'a> {
                     describe_socket(socket),
                     enumerate(&served)
                 ));
+                None
+            }
+            Err(unmatched) if let Some(listener) = port.redirecting(unmatched) => {
+                self.taken_by(socket, &server_name, listener);
+                self.add_step("no route is attached to it: the client is redirected to HTTPS");
                 None
             }
             Err(Unmatched::Route(index)) => {

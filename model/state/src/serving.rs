@@ -4,6 +4,7 @@
 
 mod affected;
 mod certificates;
+mod coalescing;
 mod firewall;
 mod frontends;
 mod in_force;
@@ -13,6 +14,7 @@ mod obstacles;
 mod overrides;
 mod overview;
 mod route;
+mod wildcards;
 
 use guideway_plan::Explanation;
 use guideway_plan::diagnosis::Cause;
@@ -30,6 +32,7 @@ pub(crate) use self::overview::{Located, located};
 pub use self::overview::{Problems, object_problems, problems};
 pub(crate) use self::route::refuses_all;
 pub use self::route::{connect_targets, diagnosed_causes, pending_step, route_name, route_problems, subjects};
+pub use self::wildcards::{TakenName, taken_names};
 
 /// A reason why clients are not served.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -244,7 +244,7 @@ fn bundle(
     let object = state
         .in_force(&key, Content::CaBundle)
         .ok_or_else(|| invalid(wording::NOT_FOUND.at(state).to_owned()))?;
-    authorities(object, sealer).map_err(invalid)
+    authorities(state, object, sealer).map_err(invalid)
 }
 
 /// The Gateways that send traffic to the target.

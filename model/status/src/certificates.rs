@@ -2,8 +2,10 @@
 
 use guideway_resources::certificate::{self, Content};
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
+use guideway_resources::parts::PREVIOUS_CERTIFICATE;
 use guideway_resources::resource::{Listener, Secret, SecretReference};
 use guideway_resources::sealing::{self, Sealer};
 
@@ -51,7 +53,8 @@ pub fn certificates<'a>(state: &'a dyn StateView, owner: &Owner<'_>, listener: &
     let refs = listener.tls.as_ref().map_or(&[][..], |tls| &tls.certificate_refs);
     let mut found = Certificates::default();
     for reference in refs {
-        match look_up(state, &owner.key, reference) {
+        let previous = previous(state, owner, reference);
+        match previous.map_or_else(|| look_up(state, &owner.key, reference), Ok) {
             Ok(secret) => found.valid.push(secret),
             Err(error) => found.errors.push(error),
         }
@@ -63,6 +66,21 @@ pub fn certificates<'a>(state: &'a dyn StateView, owner: &Owner<'_>, listener: &
         });
     }
     found
+}
+
+/// The certificate that stands in for a Secret that does not exist yet.
+fn previous<'a>(state: &'a dyn StateView, owner: &Owner<'_>, reference: &SecretReference) -> Option<&'a Secret> {
+    let name = owner.gateway.metadata.annotations.get(PREVIOUS_CERTIFICATE)?;
+    let is_missing = secret(state, &secret_name(reference, &owner.key.namespace)).is_none();
+    if !is_missing || owner.key.kind != Kind::Gateway || state.level() < level::SHARED_SITES {
+        return None;
+    }
+    let previous = SecretReference {
+        name: name.clone(),
+        namespace: None,
+        ..reference.clone()
+    };
+    look_up(state, &owner.key, &previous).ok()
 }
 
 /// Maximum certificate names per listener that are checked for overlap.
@@ -123,9 +141,13 @@ pub(crate) fn look_up<'a>(
 ///
 /// # Errors
 /// A message if the bundle is invalid.
-pub(crate) fn authorities(object: &Object, sealer: Option<&dyn Sealer>) -> Result<Vec<Vec<u8>>, String> {
+pub(crate) fn authorities(
+    state: &dyn StateView,
+    object: &Object,
+    sealer: Option<&dyn Sealer>,
+) -> Result<Vec<Vec<u8>>, String> {
     let read = match object {
-        Object::ConfigMap(map) => certificate::authorities_of_config_map(map),
+        Object::ConfigMap(map) => certificate::authorities_of_config_map(map, state.level()),
         Object::Secret(secret) => {
             if let Some(sealed) = &secret.sealed {
                 sealed.facts.authorities.clone()?;

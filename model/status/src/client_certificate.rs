@@ -76,7 +76,8 @@ fn look_up(
                 let Object::ConfigMap(map) = object else {
                     return Err(invalid(&key, "it holds no lists"));
                 };
-                certificate::revocations_of_config_map(map).map_err(|problem| invalid(&key, &problem.to_string()))
+                certificate::revocations_of_config_map(map, state.level())
+                    .map_err(|problem| invalid(&key, &problem.to_string()))
             });
         match found {
             Ok(found) => revoked.extend(found),
@@ -100,7 +101,7 @@ pub(crate) fn bundle(
         &[Kind::ConfigMap, Kind::Secret],
         (Content::CaBundle, "ca.crt"),
     )?;
-    authorities(object, sealer).map_err(|problem| invalid(&key, &problem))
+    authorities(state, object, sealer).map_err(|problem| invalid(&key, &problem))
 }
 
 fn referent<'a>(

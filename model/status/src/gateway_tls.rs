@@ -13,7 +13,7 @@ use crate::certificates::{self, CertificateReason};
 use crate::client_certificate::{Rejection, bundle};
 use crate::client_traffic::policies;
 use crate::condition::{Derived, INSECURE_FRONTEND_VALIDATION, RESOLVED_REFS, enumerate};
-use crate::listener::terminates;
+use crate::listener::{shape, terminates};
 use crate::owner::Owner;
 use crate::view::StateView;
 
@@ -90,11 +90,11 @@ pub fn unenforceable(state: &dyn StateView, owner: &Owner<'_>, listener: &Listen
 ///
 /// A Gateway-wide setting does not apply to TCP and UDP listeners if another listener terminates TLS.
 fn requirement(state: &dyn StateView, owner: &Owner<'_>, listener: &Listener) -> Option<(String, String)> {
-    let is_tls = listener.protocol == "TLS" || crate::listener::serves_quic(state, listener);
-    if terminates(listener) || !(is_tls || matches!(listener.protocol.as_str(), "TCP" | "UDP")) {
+    let is_by_name = shape(state, listener).is_by_name();
+    if terminates(listener) || !(is_by_name || matches!(listener.protocol.as_str(), "TCP" | "UDP")) {
         return None;
     }
-    let covers = |is_named: bool| is_named || is_tls || !owner.listeners.iter().any(terminates);
+    let covers = |is_named: bool| is_named || is_by_name || !owner.listeners.iter().any(terminates);
     if let Some((validation, is_named)) = owner.gateway.frontend_validation(listener.port)
         && !is_fallback(validation)
         && covers(is_named)

@@ -58,7 +58,7 @@ impl HostKey {
     }
 
     /// The hostname with its leftmost label replaced by `*`; `None` for the catch-all.
-    pub(crate) fn parent_wildcard(&self) -> Option<HostKey> {
+    pub fn parent_wildcard(&self) -> Option<HostKey> {
         let parent = self.0.rsplit_once('.').map(|(parent, _)| parent)?;
         Some(HostKey(format!("{parent}.*")))
     }

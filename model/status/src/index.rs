@@ -28,7 +28,7 @@ pub(crate) use self::links::secret_name;
 pub use self::links::{backend_key, parent_key, parent_of_set, target_key};
 pub use self::merged::MergedSet;
 pub(crate) use self::name::Rank;
-pub use self::name::{AttachPoint, Claim, ClaimScope, Precedence};
+pub use self::name::{AttachPoint, Claim, ClaimScope, Precedence, Preread};
 pub use self::reserved::{Allocations, HeldBack, PortRanges, Rejection, Verdicts};
 pub(crate) use self::sockets::Conflict;
 pub use self::sockets::Holder;

@@ -49,7 +49,7 @@ impl Shape<'_> {
 
     /// Whether it shares its port with others, told apart by host name.
     pub(crate) fn is_by_name(&self) -> bool {
-        self.carries == Some(Kind::TlsRoute)
+        self.carries == Some(Kind::TlsRoute) || (self.carries.is_some() && self.listener.is_http())
     }
 
     /// Whether it terminates TLS, and so needs a certificate.
@@ -62,11 +62,6 @@ impl Shape<'_> {
 pub fn terminates(listener: &Listener) -> bool {
     let mode = listener.tls.as_ref().map(|tls| tls.mode).unwrap_or_default();
     listener.protocol == "TLS" && mode == TlsMode::Terminate
-}
-
-/// Whether a listener serves QUIC. Older levels store the protocol like any unsupported one.
-pub(crate) fn serves_quic(state: &dyn StateView, listener: &Listener) -> bool {
-    listener.is_quic() && state.level() >= level::QUIC
 }
 
 /// A kind of route as `supportedKinds` has it.
@@ -84,7 +79,9 @@ pub(crate) fn shape<'a>(state: &dyn StateView, listener: &'a Listener) -> Shape<
         "TCP" => Some(Kind::TcpRoute),
         "UDP" => Some(Kind::UdpRoute),
         "TLS" => Some(Kind::TlsRoute),
-        Listener::QUIC if serves_quic(state, listener) => Some(Kind::TlsRoute),
+        // Older levels store these protocols like any unsupported one.
+        Listener::QUIC if state.level() >= level::QUIC => Some(Kind::TlsRoute),
+        Listener::HTTP if state.level() >= level::SHARED_SITES => Some(Kind::TcpRoute),
         _ => None,
     };
     let carries_tcp = state.enforces_settings() && terminates(listener);

@@ -225,11 +225,24 @@ fn conflict(
 /// Describes the conflict of a held-back listener.
 fn held_back(state: &dyn StateView, socket: &SocketKey, claim: &Claim) -> Option<(&'static str, String)> {
     let (taken, incumbent) = state.incumbent(socket, claim)?;
+    let is_alike = taken == *socket && claim.preread.is_http == incumbent.preread.is_http;
     let (reason, what) = match (&claim.scope, &incumbent.scope) {
-        (ClaimScope::Name(own), ClaimScope::Name(theirs)) if taken == *socket && own == theirs => {
+        (ClaimScope::Name(own), ClaimScope::Name(theirs)) if is_alike && own == theirs => {
             ("HostnameConflict", format!("{own} at "))
         }
-        (ClaimScope::Name(own), ClaimScope::Name(theirs)) if taken == *socket => {
+        (ClaimScope::Name(_), ClaimScope::Name(_))
+            if is_alike && let Some(setting) = claim.preread.disagreement(&incumbent.preread) =>
+        {
+            let message = format!(
+                "{setting} applies to the whole port {} of {}, where it does not agree with that of {}; give all of them the same \
+                 setting in one change, or choose another port or address",
+                socket.port,
+                describe_socket(socket),
+                incumbent.rank.owner
+            );
+            return Some(("PortSettingConflict", message));
+        }
+        (ClaimScope::Name(own), ClaimScope::Name(theirs)) if is_alike => {
             ("HostnameConflict", format!("{own}, as part of {theirs}, at "))
         }
         _ => ("ProtocolConflict", String::new()),
@@ -312,7 +325,9 @@ fn conflict_message(owner: &Owner<'_>, shape: &Shape<'_>, socket: &SocketKey, co
             siblings_message(owner, shape, &names)
         }
         Conflict::Protocol(holder) => {
-            let whole = if holder.by_name {
+            let whole = if holder.is_http {
+                "with other HTTP listeners"
+            } else if holder.by_name {
                 "with other TLS listeners"
             } else {
                 "as a whole"

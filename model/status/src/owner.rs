@@ -54,7 +54,8 @@ impl<'a> Owner<'a> {
         &self.listeners[..indices]
     }
 
-    pub(crate) fn rank(&self) -> Rank {
+    /// Its precedence among those that claim a socket.
+    pub fn rank(&self) -> Rank {
         match self.set {
             None => Rank::of_gateway(self.gateway),
             Some(set) => Rank::of_set(&set.metadata, self.gateway),

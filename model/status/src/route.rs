@@ -134,7 +134,7 @@ fn superseded(
             let winner = state.index().carried.first(&pair);
             if let Some(winner) = winner.filter(|winner| winner.key != own) {
                 let what = match listener.protocol.as_str() {
-                    "TLS" | Listener::QUIC => format!("{name} of listener {:?}", listener.name),
+                    "TLS" | Listener::QUIC | Listener::HTTP => format!("{name} of listener {:?}", listener.name),
                     _ => format!("listener {:?}", listener.name),
                 };
                 lost.push(format!("{what} by {}", winner.key));

@@ -146,6 +146,8 @@ fn how_sessions_are_forwarded(
         "new connections are handed over to the kernel after the handshake, and then any other node can continue them"
     } else if listeners.iter().any(|(listener, _)| listener.protocol == "TLS") {
         "new connections are handed over to the kernel after the ClientHello, and then any other node can continue them"
+    } else if listeners.iter().any(|(listener, _)| listener.is_http()) {
+        "new connections are handed over to the kernel after the first request, and then any other node can continue them"
     } else {
         "the kernel forwards new sessions, and any other node can continue them"
     }

@@ -18,7 +18,11 @@ use crate::view::StateView;
 pub fn ignored_update(state: &dyn StateView, (key, content): &Input) -> Option<Explanation> {
     state.last_good(key, *content)?;
     let current = state.get(key)?;
-    Some(message(current, *content, &content.check(current).err()?))
+    Some(message(
+        current,
+        *content,
+        &content.check(current, state.level()).err()?,
+    ))
 }
 
 /// Says that this content of `update` is ignored. It does not name the object.

@@ -97,7 +97,7 @@ fn read(args: &SetArgs) -> Result<ServerCertificate, CertificateError> {
         ..Secret::default()
     };
     let (cert, key) = (args.cert.display(), key_file.display());
-    certificate::of_secret(&secret).map_err(|error| {
+    certificate::of_new_secret(&secret).map_err(|error| {
         CertificateError::Invalid(match error {
             InvalidCertificate::Chain { problem } => format!("{cert} {problem}"),
             InvalidCertificate::Key { problem } if args.key.is_none() => {
@@ -118,8 +118,7 @@ fn read_file(path: &Path) -> Result<Blob, CertificateError> {
         path: path.to_owned(),
         source,
     })?;
-    // The parser skips a block that does not begin its line, as after a byte order mark, or after `cat` of a file without a last line break.
-    Ok(Blob(text.replace("-----BEGIN ", "\n-----BEGIN ").into_bytes()))
+    Ok(Blob(text.into_bytes()))
 }
 
 fn pem(der: &[u8]) -> String {

@@ -52,8 +52,8 @@ pub(super) struct ExposeArgs {
     /// Balance UDP instead of TCP
     #[arg(long)]
     udp: bool,
-    /// Pass through TLS connections with this server name, which lets services share a port; repeatable. '*' takes the names that no
-    /// other service has, and the clients without one
+    /// Name of a site, which lets services share a port; repeatable. TLS passes through, and port 80 is plain HTTP. '*' takes the names
+    /// that no other service has, and the clients without one
     #[arg(long, value_name = "HOSTNAME", conflicts_with = "udp", value_parser = NonEmptyStringValueParser::new())]
     sni: Vec<String>,
     /// Terminate TLS for the names of --sni with a certificate that is ordered by ACME and renews itself; the endpoints get plaintext
@@ -71,8 +71,8 @@ pub(super) struct ExposeArgs {
     /// Also route QUIC (HTTP/3) with the names of --sni, from the same UDP port to the same endpoints
     #[arg(long)]
     quic: bool,
-    /// IP address to listen on, or the name of an IPAddressPool; repeatable. Default: one from an address pool with
-    /// autoAssign, which is shared with other services if none is free; or else the nodes' own
+    /// IP address to listen on, or the name of an IPAddressPool; repeatable. Default: for a site or a redirect, that of the
+    /// other sites. Otherwise one from an address pool with autoAssign, which is shared with other services if none is free; or else the nodes' own
     #[arg(long = "address", value_name = "ADDRESS", value_parser = NonEmptyStringValueParser::new())]
     addresses: Vec<String>,
     /// Address or CIDR of the clients to admit, or any; repeatable. It is an ACL, which applies beside the nodes' firewalls.

@@ -281,13 +281,15 @@ impl Forwarding {
     }
 }
 
-/// The routes of a port's TLS passthrough listeners that ask for kernel forwarding.
+/// The routes of a port's TLS passthrough or plain HTTP listeners that ask for kernel forwarding.
 fn forwarded_by_name(listener: &Listener) -> impl Iterator<Item = (&ListenerName, &Route)> {
     let listeners = match &listener.service {
         ListenerService::Tls(port) => port.listeners.as_slice(),
         ListenerService::Opaque(_) => &[],
     };
-    let passthrough = listeners.iter().filter(|tls| tls.handling == TlsHandling::Passthrough);
+    let passthrough = listeners
+        .iter()
+        .filter(|tls| !matches!(tls.handling, TlsHandling::Terminate { .. }));
     let routes = passthrough.flat_map(|tls| tls.routes.iter().map(|(_, route)| (&tls.name, route)));
     routes.filter(|(_, route)| support::mode(route) != ForwardingMode::Proxy)
 }

@@ -1269,7 +1269,7 @@ export interface components {
              * @description Port.
              */
             port: number;
-            /** @description `HTTP`, `HTTPS`, `TLS`, `TCP`, `UDP`, `guideway.dev/QUIC` or another `domain/name`. */
+            /** @description `HTTP`, `HTTPS`, `TLS`, `TCP`, `UDP`, `guideway.dev/QUIC`, `guideway.dev/HTTP` or another `domain/name`. */
             protocol: string;
             /** @description TLS toward clients. */
             tls?: components["schemas"]["io.k8s.networking.gateway.v1.ListenerTls"];
@@ -4415,17 +4415,22 @@ export interface components {
             /** @description Sends all connections to one healthy endpoint, and never to two at once. */
             singleWriter?: boolean;
             /**
-             * @description The server names of a TLS service, which lets services share a port. `*` takes the names that no other service has, and the
-             *     clients without one.
+             * @description The names of a site, which lets services share a port. The most specific name wins. `*` takes the names that no other service
+             *     has, and the clients without one.
              */
             hostnames?: string[];
+            /** @description Those of a site's `ports` that are plain HTTP, where the `Host` of a connection's first request selects it. Default: 80. */
+            httpPorts?: number[];
             /** @description Terminates TLS with a certificate that is ordered by ACME. */
             acme?: boolean;
             /** @description The ACMEIssuer. Default: the one named default. */
             issuer?: string;
             /** @description Also routes QUIC with these server names, from the same UDP port. */
             quic?: boolean;
-            /** @description IP addresses to listen on, or names of IPAddressPools. Default: an address of a pool with autoAssign, or else the nodes' own. */
+            /**
+             * @description IP addresses to listen on, or names of IPAddressPools. Default: for a site or a redirect, the address of the other sites. Otherwise
+             *     an address of a pool with autoAssign, or else the nodes' own.
+             */
             addresses?: string[];
             /** @description The addresses and CIDRs of the clients to admit, or `any`. It must not be empty. Default: those that the nodes' firewalls admit. */
             allow?: string[];

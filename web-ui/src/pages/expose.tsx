@@ -18,6 +18,7 @@ import {
   emptyForm,
   exposeCommand,
   formOf,
+  routeKindOf,
   specOf,
 } from "../state/expose-form";
 import { useNamespace } from "../state/objects";
@@ -138,8 +139,7 @@ function ServiceForm({ edited }: { edited?: ExposeForm }) {
               disabled={!ready || write.isPending}
               onClick={() =>
                 write.mutate(undefined, {
-                  onSuccess: ({ service: { spec } }) =>
-                    go(["services", namespace, name, `${spec?.protocol ?? (spec?.hostnames ? "TLS" : "TCP")}Route`]),
+                  onSuccess: ({ service: { spec } }) => go(["services", namespace, name, routeKindOf(spec)]),
                 })
               }
             >
@@ -238,7 +238,7 @@ function Fields({
         {field(
           "ports",
           "Port",
-          form.protocol === "TLS" ? "Required. Where clients connect." : "Required. One, or several: 500, 4500.",
+          form.protocol === "TLS" ? "Required. One for TLS, and 80 for plain HTTP." : "Required. One, or several: 500, 4500.",
         )}
       </div>
       {form.protocol === "TLS" &&

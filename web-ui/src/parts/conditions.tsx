@@ -6,11 +6,14 @@ import { Badge, type Tone } from "./basics";
 import { Message } from "./message";
 
 /** Types for which True is the bad news. */
-const NEGATIVE = new Set(["Conflicted", "OverlappingTLSConfig"]);
+const NEGATIVE = new Set(["Conflicted"]);
+/** Types that only describe: a default site overlaps every other. */
+const NEUTRAL = new Set(["OverlappingTLSConfig"]);
 /** Types that can be False while traffic flows. */
 const ADVISORY = new Set(["guideway.dev/UpToDate", "guideway.dev/SurvivesNodeLoss"]);
 
 export function toneOf(condition: Condition): Tone {
+  if (NEUTRAL.has(condition.type)) return "good";
   if (condition.status === "Unknown" || (ADVISORY.has(condition.type) && condition.status === "False")) return "warn";
   return (condition.status === "True") !== NEGATIVE.has(condition.type) ? "good" : "bad";
 }

@@ -168,6 +168,12 @@ export function specOf(form: ExposeForm, loaded = emptyForm("")): Record<string,
     : spec;
 }
 
+/** The kind of the route that has the name of a service. A site of plain HTTP alone has a TCPRoute. */
+export function routeKindOf(spec: ExposedService["spec"] = {}): string {
+  const hasTls = spec.hostnames && spec.ports?.some((port) => !(spec.httpPorts ?? [80]).includes(port));
+  return spec.protocol === "UDP" ? "UDPRoute" : hasTls ? "TLSRoute" : "TCPRoute";
+}
+
 export function formOf({ metadata, spec = {} }: ExposedService): ExposeForm {
   const [, type = "", argument = ""] = /^([^:]*):?(.*)$/.exec(spec.check ?? "") ?? [];
   return {

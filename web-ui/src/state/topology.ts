@@ -118,7 +118,7 @@ interface Door {
 }
 
 /** The kind of route that a listener protocol carries. */
-export const KIND_OF: Record<string, string> = { TCP: "TCPRoute", UDP: "UDPRoute", TLS: "TLSRoute", "guideway.dev/QUIC": "TLSRoute" };
+export const KIND_OF: Record<string, string> = { TCP: "TCPRoute", UDP: "UDPRoute", TLS: "TLSRoute", "guideway.dev/QUIC": "TLSRoute", "guideway.dev/HTTP": "TCPRoute" };
 
 function refersTo(route: AnyRoute, owner: { kind: Owner; namespace: string; name: string }, listener: Door): boolean {
   const refs = route.spec?.parentRefs ?? [];

@@ -1,5 +1,7 @@
 //! The columns of `ExposedService`, `Server` and `Problem`.
 
+use guideway_resources::resource::ExposedServiceSpec;
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::Column;
@@ -8,13 +10,16 @@ use super::kinds::{NAME, column};
 
 pub(super) static EXPOSED_SERVICE: &[Column] = &[
     NAME,
-    column("Protocol", "TCP, UDP or TLS.", |object| {
+    column("Protocol", "TCP, UDP, TLS or HTTP.", |object| {
         let spec = &object["spec"];
-        let usual = if spec.get("hostnames").is_some() { "TLS" } else { "TCP" };
-        match spec["redirectToHTTPS"] == true {
-            true => Value::from(""),
-            false => Value::from(spec["protocol"].as_str().unwrap_or(usual)),
-        }
+        let spec = ExposedServiceSpec::deserialize(spec).unwrap_or_default();
+        Value::from(match spec.plain_http_ports().len() {
+            _ if spec.redirect_to_https => "",
+            0 if spec.hostnames.is_empty() => spec.protocol.as_deref().unwrap_or("TCP"),
+            0 => "TLS",
+            count if count == spec.ports.len() => "HTTP",
+            _ => "HTTP,TLS",
+        })
     }),
     column("Addresses", "Where clients connect.", |object| {
         short_list(items(object, "/status/addresses").map(plain))

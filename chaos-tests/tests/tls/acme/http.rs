@@ -1,4 +1,4 @@
-//! HTTP-01, on a free port and beside a TCP route.
+//! HTTP-01, on a free port, beside a TCP route or a redirect, and for a server's own ACME client.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener};
@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 use guideway_chaos_tests::in_place::Node;
 use guideway_chaos_tests::pebble::Pebble;
 use guideway_chaos_tests::workload::traffic::{self, Answer};
-use guideway_chaos_tests::{Addresses, Endpoint, manifest, wait};
+use guideway_chaos_tests::{Addresses, Endpoint, manifest, program, wait};
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -102,6 +102,45 @@ fn challenges_share_a_port_with_a_redirect() {
     api.apply_all(&[Pebble::binding_secret(), issuer, web.clone()]);
     issued_after(&api, &web, "");
     assert!(is_redirected());
+}
+
+#[test]
+fn certbot_gets_a_first_certificate_from_behind_the_edge() {
+    let (addresses, folder) = (Addresses::claim(), tempfile::tempdir().expect("a directory"));
+    let (own, server) = (addresses.endpoint(3), addresses.endpoint(2));
+    let node = Node::init(folder.path(), own, &[], &[]);
+    let (api, pebble) = (node.api(), Pebble::start(&addresses));
+    pebble.named.update(&format!("update add shop.example.test 1 A {own}"));
+    let (http, ports) = (pebble.http_port, [pebble.http_port, pebble.tls_port]);
+    let site = json!({
+        "addresses": [own], "ports": ports, "httpPorts": [http], "hostnames": ["shop.example.test"], "endpoints": [server],
+        "check": "https:/healthz",
+    });
+    let redirect = json!({"addresses": [own], "ports": [http], "redirectToHTTPS": true});
+    let service = |name: &str, spec| {
+        let metadata = json!({"name": name, "namespace": manifest::NAMESPACE});
+        json!({"apiVersion": "guideway.dev/v1alpha1", "kind": "ExposedService", "metadata": metadata, "spec": spec})
+    };
+    let shop = service("shop", site);
+    api.apply_all(&[service("http", redirect), shop.clone()]);
+    // The server has no certificate yet, and so listens on neither port.
+    wait::until_equal("the checks fail", &json!("Down"), || {
+        api.read(&shop)["status"]["phase"].take()
+    });
+    let is_redirected = || fetch((own, http).into(), addresses.client(0), "other").starts_with("HTTP/1.1 308");
+    wait::until_equal("another name is redirected", &true, is_redirected);
+
+    let files = folder.path().join("certbot");
+    let mut certbot = pebble.certbot(&files, "shop.example.test");
+    certbot.args([
+        "--standalone",
+        "--http-01-address",
+        &server.to_string(),
+        "--http-01-port",
+        &http.to_string(),
+    ]);
+    program::must(&mut certbot);
+    assert!(files.join("live/shop.example.test/fullchain.pem").exists());
 }
 
 fn request(token: &str) -> String {

@@ -50,8 +50,8 @@ pub struct TlsInfo {
     pub name: Option<Arc<str>>,
     /// The ALPN protocols, separated by commas.
     pub protocols: Option<Arc<str>>,
-    /// The TLS version, such as `1.3`.
-    pub version: &'static str,
+    /// The TLS version, such as `1.3`; `None` if the name is the `Host` of an HTTP request.
+    pub version: Option<&'static str>,
 }
 
 /// The additional fields of a close line.
@@ -109,7 +109,7 @@ struct JsonHello<'a> {
     /// Offered protocols, separated by commas.
     alpn: Option<&'a str>,
     /// The highest version offered, or the negotiated one if TLS is terminated.
-    tls_version: &'static str,
+    tls_version: Option<&'static str>,
 }
 
 /// Only in lines of sessions whose client presented a certificate.
@@ -243,7 +243,7 @@ mod tests {
             hello: Some(TlsInfo {
                 name: Some("shop.test".into()),
                 protocols: None,
-                version: "1.3",
+                version: Some("1.3"),
             }),
             identity: Some(Arc::new(ClientIdentity {
                 subject: "CN=alice".into(),

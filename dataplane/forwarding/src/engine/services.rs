@@ -144,7 +144,7 @@ fn dialed(client: &Tuple) -> SocketKey {
 impl Service {
     /// `None` for a listener that terminates TLS or has no address of its own.
     fn new(listener: &Listener, attachment: Attachment<'_>, mode: ForwardingMode) -> Option<Service> {
-        let (None | Some(TlsHandling::Passthrough), BindAddress::Exactly(address)) =
+        let (None | Some(TlsHandling::Passthrough | TlsHandling::PlainHttp), BindAddress::Exactly(address)) =
             (attachment.tls, listener.socket.address)
         else {
             return None;

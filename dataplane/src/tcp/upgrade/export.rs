@@ -119,8 +119,8 @@ impl Sessions {
     fn movable(&self, index: u32) -> Option<(Key, &Record)> {
         let key = self.records.key(index)?;
         let record = self.records.get(key)?;
-        let is_plain =
-            (record.tls.as_ref()).is_none_or(|tls| !matches!(tls.stage, Stage::Handshake(_) | Stage::Dialing));
+        let is_plain = (record.tls.as_ref())
+            .is_none_or(|tls| !matches!(tls.stage, Stage::Answering(_) | Stage::Handshake(_) | Stage::Dialing));
         (is_plain && record.is_spliceable() && record.machine.state() != State::Closed).then_some((key, record))
     }
 }

@@ -128,10 +128,13 @@ impl Sessions {
             record.proxy_inbound = Some(Box::new(ProxyInbound::resume(service, proxy_policy, buffered)));
         }
         if let (Phase::ClientHello(bytes), Some(tls)) = (&saved.phase, &mut record.tls)
-            && let Stage::Hello(_, reader) = &mut tls.stage
+            && let Stage::Hello(router, reader) = &mut tls.stage
         {
-            // These bytes were an incomplete ClientHello before, too.
-            reader.read(bytes).ok();
+            // These bytes were incomplete before, too.
+            match router.is_http {
+                true => _ = reader.keep(bytes),
+                false => _ = reader.read(bytes),
+            }
             self.shared.take_buffer(&record.stats.listener, reader.taken());
         }
         let key = self.insert_imported(saved, record);

@@ -48,7 +48,9 @@ impl<'a> Parts<'a> {
         for &object in objects {
             match object {
                 Object::Backend(backend) => parts.backend = Some(backend),
-                Object::BackendTrafficPolicy(policy) => parts.backend_policy = Some(policy),
+                Object::BackendTrafficPolicy(policy) if policy.metadata.name == service.name => {
+                    parts.backend_policy = Some(policy)
+                }
                 Object::BackendTlsPolicy(policy) => parts.backend_tls = Some(policy),
                 Object::ClientTrafficPolicy(policy) => parts.client_policy = Some(policy),
                 Object::AcmeCertificate(certificate) => parts.certificate = Some(certificate),
@@ -153,9 +155,9 @@ impl<'a> Parts<'a> {
                 spec.ports.push(listener.port);
             }
             spec.quic |= listener.is_quic();
-            if listener.protocol == "TLS" {
-                let hostname = listener.hostname.as_deref().unwrap_or(ANY_HOSTNAME);
-                spec.hostnames.push(hostname.to_owned());
+            let hostname = listener.hostname.as_deref().unwrap_or(ANY_HOSTNAME).to_owned();
+            if (listener.protocol == "TLS" || listener.is_http()) && !spec.hostnames.contains(&hostname) {
+                spec.hostnames.push(hostname);
             }
             if let Some(secret) = listener.tls.as_ref().and_then(|tls| tls.certificate_refs.first()) {
                 spec.certificate = Some(secret.name.clone());
@@ -163,6 +165,12 @@ impl<'a> Parts<'a> {
         }
         if let Some(route) = self.routes.iter().find(|route| !route.hostnames.is_empty()) {
             spec.hostnames = route.hostnames.to_vec();
+        }
+        let is_http =
+            |port: &u16| (gateway.listeners.iter()).any(|listener| listener.port == *port && listener.is_http());
+        let http_ports = Vec::from_iter(spec.ports.iter().copied().filter(is_http));
+        if http_ports != spec.plain_http_ports() {
+            spec.http_ports = Some(http_ports);
         }
         if let Some(certificate) = self.certificate {
             spec.acme = true;
@@ -216,7 +224,8 @@ impl<'a> Parts<'a> {
     /// The endpoints, without their ports if each server has those of the service.
     fn endpoints(&self, backend: &Backend) -> Vec<BackendEndpoint> {
         let mut endpoints = backend.spec.endpoints.clone();
-        if self.routes.len() > 1 {
+        let mut references = self.routes.iter().flat_map(|route| route.spec.backend_refs());
+        if self.routes.len() > 1 && references.any(|reference| reference.port.is_some()) {
             endpoints.iter_mut().for_each(|endpoint| endpoint.port = 0);
             endpoints.dedup();
         }

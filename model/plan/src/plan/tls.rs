@@ -7,7 +7,7 @@ use guideway_resources::settings::{Certificate, ClientSettings};
 
 use super::{ListenerName, Route};
 
-/// The TLS listeners that share a port.
+/// The listeners that share a port by name: all of TLS, or all of plain HTTP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsPort {
     /// Each host name once, the most specific first: ordered by [`HostPattern::specificity`].
@@ -34,6 +34,8 @@ pub struct TlsListener {
 pub enum TlsHandling {
     /// The bytes are relayed unchanged, and the endpoint terminates TLS.
     Passthrough,
+    /// There is no TLS. The name is the `Host` of the first request, and the bytes are relayed unchanged.
+    PlainHttp,
     /// The node terminates TLS. The first certificate is the default; SNI selects the others.
     Terminate {
         /// The server certificates; never empty.
@@ -85,6 +87,21 @@ pub enum Roots {
 const LINEAR_SEARCH_MAX: usize = 16;
 
 impl TlsPort {
+    /// Whether its listeners are of plain HTTP.
+    pub fn is_http(&self) -> bool {
+        (self.listeners.first()).is_some_and(|listener| listener.handling == TlsHandling::PlainHttp)
+    }
+
+    /// The listener that redirects a request which matches no route.
+    pub fn redirecting(&self, unmatched: Unmatched) -> Option<&TlsListener> {
+        let Unmatched::Route(index) = unmatched else {
+            return None;
+        };
+        self.listeners
+            .get(index)
+            .filter(|listener| listener.redirects_to_https())
+    }
+
     /// The listener and route for a case-insensitive SNI value, or for none. Takes one binary search per label.
     ///
     /// # Errors
@@ -97,6 +114,13 @@ impl TlsPort {
         let found = most_specific(&listener.routes, |(pattern, _)| pattern, name);
         let route = found.and_then(|route| listener.routes.get(route));
         route.map(|(_, route)| (listener, route)).ok_or(Unmatched::Route(index))
+    }
+}
+
+impl TlsListener {
+    /// Whether it answers requests with a redirect, in place of a route.
+    pub fn redirects_to_https(&self) -> bool {
+        self.handling == TlsHandling::PlainHttp && self.routes.is_empty() && self.settings.redirects_to_https
     }
 }
 

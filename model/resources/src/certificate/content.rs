@@ -37,19 +37,19 @@ impl Content {
     /// Every variant.
     pub const ALL: &[Content] = &[Content::Certificate, Content::CaBundle, Content::Crl];
 
-    /// Validates this content of an object, without decrypting it.
+    /// Validates this content of an object at a cluster level, without decrypting it.
     ///
     /// # Errors
     /// If the object lacks it, or it is invalid.
-    pub fn check(self, object: &Object) -> Result<(), Unusable> {
+    pub fn check(self, object: &Object, level: u32) -> Result<(), Unusable> {
         match (self, object) {
             (Content::Certificate, Object::Secret(secret)) => {
                 certificate_info(secret).map(drop).map_err(Unusable::Invalid)
             }
             (Content::CaBundle, Object::Secret(secret)) => check_secret_bundle(secret),
-            (Content::CaBundle, Object::ConfigMap(map)) => check_config_map_bundle(map),
+            (Content::CaBundle, Object::ConfigMap(map)) => check_config_map_bundle(map, level),
             (Content::Crl, Object::ConfigMap(map)) => {
-                let lists = revocations_of_config_map(map);
+                let lists = revocations_of_config_map(map, level);
                 lists.map(drop).map_err(|error| Unusable::Invalid(error.to_string()))
             }
             _ => Err(Unusable::Invalid(format!(
@@ -82,13 +82,13 @@ fn check_secret_bundle(secret: &Secret) -> Result<(), Unusable> {
     }
 }
 
-fn check_config_map_bundle(map: &ConfigMap) -> Result<(), Unusable> {
+fn check_config_map_bundle(map: &ConfigMap, level: u32) -> Result<(), Unusable> {
     let text = map.data.get(AUTHORITIES_KEY).map(String::as_bytes);
     let bytes = map.binary_data.get(AUTHORITIES_KEY).map(|blob| blob.0.as_slice());
     if text.or(bytes).is_none_or(|bundle| bundle.trim_ascii().is_empty()) {
         return Err(Unusable::NoCa);
     }
-    authorities_of_config_map(map).map(drop).map_err(invalid_bundle)
+    authorities_of_config_map(map, level).map(drop).map_err(invalid_bundle)
 }
 
 fn invalid_bundle(problem: impl fmt::Display) -> Unusable {

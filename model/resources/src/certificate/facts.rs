@@ -1,7 +1,10 @@
 //! Plaintext metadata of an encrypted Secret, so that status and plans need not decrypt it.
 
 use super::der::{INTEGER, Reader};
-use super::{AUTHORITIES_KEY, authorities_of_secret, of_secret};
+use super::{
+    AUTHORITIES_KEY, InvalidCertificate, InvalidPem, ServerCertificate, authorities_of_pem, authorities_of_secret,
+    of_new_secret, of_secret,
+};
 use crate::meta::Timestamp;
 use crate::resource::Secret;
 use crate::resource::sealed::{CertificateInfo, SecretInfo};
@@ -60,9 +63,26 @@ fn validity(certificate: &[u8], position: usize) -> Option<Timestamp> {
 }
 
 impl SecretInfo {
-    /// Derives the metadata from a plaintext Secret.
+    /// Derives the metadata from a plaintext Secret that is stored.
     pub fn of(secret: &Secret) -> SecretInfo {
-        let certificate = of_secret(secret).map(|read| CertificateInfo {
+        SecretInfo::with(secret, of_secret(secret), authorities_of_secret(secret))
+    }
+
+    /// Derives the metadata from a Secret that is being written. A file of which a part would be skipped is invalid.
+    pub fn of_new(secret: &Secret) -> SecretInfo {
+        let authorities = match secret.data.get(AUTHORITIES_KEY) {
+            Some(bundle) => authorities_of_pem(&bundle.0),
+            None => authorities_of_secret(secret),
+        };
+        SecretInfo::with(secret, of_new_secret(secret), authorities)
+    }
+
+    fn with(
+        secret: &Secret,
+        certificate: Result<ServerCertificate, InvalidCertificate>,
+        authorities: Result<Vec<Vec<u8>>, InvalidPem>,
+    ) -> SecretInfo {
+        let certificate = certificate.map(|read| CertificateInfo {
             not_after: read.chain.first().and_then(|leaf| not_after(leaf)),
             dns_names: read.dns_names,
         });
@@ -71,9 +91,7 @@ impl SecretInfo {
             certificate: certificate.map_err(|error| error.to_string()),
             authorities: match secret.data.get(AUTHORITIES_KEY) {
                 Some(bundle) if bundle.0.trim_ascii().is_empty() => Err(BLANK.to_owned()),
-                _ => authorities_of_secret(secret)
-                    .map(|found| found.len())
-                    .map_err(|error| error.to_string()),
+                _ => authorities.map(|found| found.len()).map_err(|error| error.to_string()),
             },
         }
     }

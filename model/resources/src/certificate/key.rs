@@ -4,7 +4,7 @@ use rustls_pki_types::pem::{self, PemObject};
 use rustls_pki_types::{PrivateKeyDer, SubjectPublicKeyInfoDer};
 
 use super::der::{INTEGER, OBJECT_IDENTIFIER, OCTET_STRING, Reader, whole_bytes};
-use crate::pem::describe_pem_error;
+use crate::pem::{describe_pem_error, labels, normalized};
 
 /// The RSA key sizes that the TLS library can sign with.
 const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
@@ -21,6 +21,17 @@ pub enum InvalidKey {
          be used"
     )]
     Empty,
+    /// The key has a passphrase.
+    #[error("has a key with a passphrase, which cannot be used; remove that with `openssl pkey`")]
+    Encrypted,
+    /// There are several keys, of which only the first would be used.
+    #[error("has {0} private keys; store each with its own certificate in a Secret of its own")]
+    Several(usize),
+    /// The data is binary.
+    #[error(
+        "is not PEM text, but DER, PKCS #12 or UTF-16; convert it with `openssl pkey`, `openssl pkcs12` or `iconv`"
+    )]
+    Binary,
     /// The PEM block is malformed.
     #[error("is damaged: {0}")]
     Damaged(&'static str),
@@ -74,6 +85,24 @@ impl PrivateKey {
             ),
         };
         same_algorithm && self.public.as_ref().is_none_or(|parts| *parts == public.parts)
+    }
+}
+
+/// Refuses a file that is no text, or has a key with a passphrase or several different keys.
+pub(super) fn check_one(pem: &[u8]) -> Result<(), InvalidKey> {
+    if pem.contains(&0) {
+        return Err(InvalidKey::Binary);
+    }
+    if labels(pem).iter().any(|label| label == "ENCRYPTED PRIVATE KEY")
+        || String::from_utf8_lossy(pem).contains("4,ENCRYPTED")
+    {
+        return Err(InvalidKey::Encrypted);
+    }
+    let mut keys = Vec::from_iter(PrivateKeyDer::pem_slice_iter(&normalized(pem)).map_while(Result::ok));
+    keys.dedup();
+    match keys.len() {
+        0 | 1 => Ok(()),
+        count => Err(InvalidKey::Several(count)),
     }
 }
 

@@ -57,6 +57,81 @@ fn chain_order_is_preserved() {
 }
 
 #[test]
+fn files_as_people_save_them_are_read_whole() {
+    let text = |pem| String::from_utf8(Vec::from(pem)).expect("text");
+    let [leaf, intermediate, key] = [pem!("p256.crt"), pem!("rsa.crt"), pem!("p256.sec1.key")].map(text);
+    let clean = of_secret(&secret(format!("{leaf}{intermediate}").as_bytes(), key.as_bytes())).expect("a valid chain");
+    let savings: [fn(&str) -> String; 6] = [
+        |pem| format!("\u{feff}{pem}"),
+        |pem| pem.trim_end().to_owned(),
+        |pem| pem.replace('\n', "\r\n"),
+        |pem| pem.replace('\n', "\r"),
+        |pem| String::from_iter(pem.lines().map(|line| format!("  {line} \n"))),
+        |pem| format!("Bag Attributes\n    friendlyName: a\nsubject=CN = a\n{pem}"),
+    ];
+    for saved in savings {
+        let (chain, key) = (saved(&leaf) + &saved(&intermediate), saved(&key));
+        for (chain, key) in [
+            (chain.clone(), key.clone()),
+            (key.clone() + &chain, chain.clone() + &key),
+        ] {
+            let read = of_new_secret(&secret(chain.as_bytes(), key.as_bytes())).expect(&chain);
+            assert_eq!(read.chain, clean.chain, "{chain}");
+        }
+        let map = ConfigMap {
+            data: [(AUTHORITIES_KEY.to_owned(), chain)].into(),
+            ..ConfigMap::default()
+        };
+        assert_eq!(authorities_of_config_map(&map, level::CURRENT), Ok(clean.chain.clone()));
+    }
+}
+
+#[test]
+fn a_file_of_which_a_part_would_be_skipped_is_refused() {
+    let (leaf, key) = (pem!("p256.crt"), pem!("p256.sec1.key"));
+    let intermediate = str::from_utf8(pem!("rsa.crt")).expect("text");
+    let after_leaf = |text: String| [leaf, text.as_bytes()].concat();
+    let utf16 = Vec::from_iter(intermediate.encode_utf16().flat_map(u16::to_le_bytes));
+    let headers = "-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\n";
+    let cases = [
+        (
+            after_leaf(intermediate.replace("CERTIFICATE", "PKCS7")),
+            key.to_vec(),
+            "openssl pkcs7",
+        ),
+        (
+            after_leaf(intermediate.replace("CERTIFICATE", "TRUSTED CERTIFICATE")),
+            key.to_vec(),
+            "openssl x509",
+        ),
+        (
+            after_leaf(intermediate.replace("-----BEGIN", "----BEGIN")),
+            key.to_vec(),
+            "no BEGIN line",
+        ),
+        (
+            after_leaf(intermediate.replace("-----END", "----END")),
+            key.to_vec(),
+            "is damaged",
+        ),
+        ([leaf, &utf16].concat(), key.to_vec(), "UTF-16"),
+        (leaf.to_vec(), [key, pem!("rsa.pkcs1.key")].concat(), "2 private keys"),
+        (leaf.to_vec(), pem!("encrypted.key").to_vec(), "openssl pkey"),
+        (
+            leaf.to_vec(),
+            String::from_utf8_lossy(key)
+                .replacen("-----\n", headers, 1)
+                .into_bytes(),
+            "passphrase",
+        ),
+    ];
+    for (chain, key, cause) in cases {
+        let error = SecretInfo::of_new(&secret(&chain, &key)).certificate.expect_err(cause);
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
 fn mismatched_key_is_rejected() {
     for (chain, key) in [
         (pem!("p256.crt"), pem!("other.key")),
@@ -138,22 +213,25 @@ fn output_never_contains_key_material() {
 fn parses_ca_bundles() {
     let bundle = [pem!("p256.crt"), pem!("rsa.crt")].concat();
     let mut map = ConfigMap::default();
-    assert_eq!(authorities_of_config_map(&map), Err(InvalidPem::Missing));
+    assert_eq!(
+        authorities_of_config_map(&map, level::CURRENT),
+        Err(InvalidPem::Missing)
+    );
     map.data.insert(
         "ca.crt".to_owned(),
         String::from_utf8(bundle.clone()).expect("PEM is text"),
     );
-    let from_text = authorities_of_config_map(&map).expect("two authorities");
+    let from_text = authorities_of_config_map(&map, level::CURRENT).expect("two authorities");
     assert_eq!(from_text.len(), 2);
     let mut map = ConfigMap::default();
     map.binary_data.insert("ca.crt".to_owned(), Blob(bundle.clone()));
-    assert_eq!(authorities_of_config_map(&map), Ok(from_text.clone()));
+    assert_eq!(authorities_of_config_map(&map, level::CURRENT), Ok(from_text.clone()));
     let mut secret = Secret::default();
     secret.data.insert("ca.crt".to_owned(), Blob(bundle));
     assert_eq!(authorities_of_secret(&secret), Ok(from_text));
     for wrong in ["", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"] {
         map.data.insert("ca.crt".to_owned(), wrong.to_owned());
-        authorities_of_config_map(&map).expect_err("no authority");
+        authorities_of_config_map(&map, level::CURRENT).expect_err("no authority");
     }
 }
 
@@ -208,14 +286,14 @@ fn parses_crls() {
         ..ConfigMap::default()
     };
     assert_eq!(
-        revocations_of_config_map(&map(None)),
+        revocations_of_config_map(&map(None), level::CURRENT),
         Err(InvalidRevocationList::Missing)
     );
     assert_eq!(
-        revocations_of_config_map(&map(Some("x"))),
+        revocations_of_config_map(&map(Some("x")), level::CURRENT),
         Err(InvalidRevocationList::Empty)
     );
     let no_list = "-----BEGIN X509 CRL-----\nMAA=\n-----END X509 CRL-----\n";
-    let refused = revocations_of_config_map(&map(Some(no_list)));
+    let refused = revocations_of_config_map(&map(Some(no_list)), level::CURRENT);
     assert_eq!(refused, Err(InvalidRevocationList::NotAList { place: 1 }));
 }

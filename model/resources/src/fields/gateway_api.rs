@@ -66,11 +66,17 @@ pub(super) const LISTENER: &[Row] = &[
         "",
         "protocol",
         |found| {
-            !["TCP", "UDP", "TLS", crate::resource::Listener::QUIC]
-                .iter()
-                .any(|served| found.value == served)
+            ![
+                "TCP",
+                "UDP",
+                "TLS",
+                crate::resource::Listener::QUIC,
+                crate::resource::Listener::HTTP,
+            ]
+            .iter()
+            .any(|served| found.value == served)
         },
-        "only TCP, UDP, TLS and guideway.dev/QUIC listeners are served; use TCP for HTTP, and TLS for HTTPS",
+        "only TCP, UDP, TLS, guideway.dev/QUIC and guideway.dev/HTTP listeners are served; use TCP for HTTP, and TLS for HTTPS",
     ),
     applies("tls", "mode"),
     warns(

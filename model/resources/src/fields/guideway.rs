@@ -52,7 +52,7 @@ pub(super) const ACME_CERTIFICATE: &[Row] = &[applies("", "dnsNames secretName i
 
 pub(super) const EXPOSED_SERVICE: &[Row] = &[
     applies("", "ports protocol addresses allow deny redirectToHTTPS"),
-    applies("", "hostnames certificate acme issuer quic"),
+    applies("", "hostnames httpPorts certificate acme issuer quic"),
     applies("", "endpoints weights standby singleWriter"),
     applies("", "check checkInterval checkSecret closeOnDown"),
     applies("", "forwarding preserveClientAddress proxyProtocol"),

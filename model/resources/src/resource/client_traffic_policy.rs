@@ -198,12 +198,6 @@ impl Rules for ClientTrafficPolicy {
         let spec = &self.spec;
         check_targets(&spec.target_refs, errors);
         check_kinds(&spec.target_refs, &[Kind::Gateway, Kind::ListenerSet], errors);
-        if spec.redirect_to_https == Some(true) && spec.proxy_protocol.is_some() {
-            errors.forbidden(
-                "spec.redirectToHTTPS",
-                "does not work with spec.proxyProtocol; let the load balancer in front redirect, or send no header to this port",
-            );
-        }
         for (bounds, path, span) in [
             (
                 DurationBounds::WAIT,

@@ -51,10 +51,13 @@ pub struct ExposedServiceSpec {
     /// Sends all connections to one healthy endpoint, and never to two at once.
     #[serde(skip_serializing_if = "is_default")]
     pub single_writer: bool,
-    /// The server names of a TLS service, which lets services share a port. `*` takes the names that no other service has, and the
-    /// clients without one.
+    /// The names of a site, which lets services share a port. The most specific name wins. `*` takes the names that no other service
+    /// has, and the clients without one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hostnames: Vec<String>,
+    /// Those of a site's `ports` that are plain HTTP, where the `Host` of a connection's first request selects it. Default: 80.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub http_ports: Option<Vec<u16>>,
     /// Terminates TLS with a certificate that is ordered by ACME.
     #[serde(skip_serializing_if = "is_default")]
     pub acme: bool,
@@ -64,7 +67,8 @@ pub struct ExposedServiceSpec {
     /// Also routes QUIC with these server names, from the same UDP port.
     #[serde(skip_serializing_if = "is_default")]
     pub quic: bool,
-    /// IP addresses to listen on, or names of IPAddressPools. Default: an address of a pool with autoAssign, or else the nodes' own.
+    /// IP addresses to listen on, or names of IPAddressPools. Default: for a site or a redirect, the address of the other sites. Otherwise
+    /// an address of a pool with autoAssign, or else the nodes' own.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<String>,
     /// The addresses and CIDRs of the clients to admit, or `any`. It must not be empty. Default: those that the nodes' firewalls admit.
@@ -130,6 +134,21 @@ pub struct ExposedServiceSpec {
 impl ExposedServiceSpec {
     /// The fields that hold the settings of a part, under the names that they have there.
     pub const EMBEDDED: [&str; 4] = ["clientPolicy", "backendPolicy", "backend", "backendTLS"];
+
+    /// The default of `httpPorts`.
+    pub const HTTP_PORT: u16 = 80;
+
+    /// Whether it shares its ports with others by name: it has `hostnames`, or is a redirect.
+    pub fn is_site(&self) -> bool {
+        !self.hostnames.is_empty() || self.redirect_to_https
+    }
+
+    /// The ports on which the `Host` of a request selects the service.
+    pub fn plain_http_ports(&self) -> Vec<u16> {
+        let listed = self.http_ports.as_deref().unwrap_or(&[ExposedServiceSpec::HTTP_PORT]);
+        let ports = self.ports.iter().copied();
+        Vec::from_iter(ports.filter(|port| !self.hostnames.is_empty() && listed.contains(port)))
+    }
 }
 
 /// The schema of a part's `spec` without its targets. Other fields of the service add to it, so nothing is required or has a default.

@@ -29,7 +29,7 @@ pub struct Listener {
     /// Port.
     #[schemars(range(min = 1))]
     pub port: u16,
-    /// `HTTP`, `HTTPS`, `TLS`, `TCP`, `UDP`, `guideway.dev/QUIC` or another `domain/name`.
+    /// `HTTP`, `HTTPS`, `TLS`, `TCP`, `UDP`, `guideway.dev/QUIC`, `guideway.dev/HTTP` or another `domain/name`.
     #[schemars(length(min = 1, max = 255), regex(pattern = format::LISTENER_PROTOCOL))]
     pub protocol: String,
     /// TLS toward clients.
@@ -43,6 +43,14 @@ pub struct Listener {
 impl Listener {
     /// The protocol of a listener that routes QUIC connections by server name.
     pub const QUIC: &str = "guideway.dev/QUIC";
+
+    /// The protocol of a listener that routes TCP connections by the `Host` of their first HTTP request.
+    pub const HTTP: &str = "guideway.dev/HTTP";
+
+    /// Whether its protocol is [`Listener::HTTP`].
+    pub fn is_http(&self) -> bool {
+        self.protocol == Listener::HTTP
+    }
 
     /// Whether its protocol is [`Listener::QUIC`].
     pub fn is_quic(&self) -> bool {

@@ -21,6 +21,7 @@ use guideway_status::explain;
 use super::{ChangeEffect, Problem, certificates};
 use crate::command::Fault;
 use crate::state::State;
+use crate::state::addresses::sites::SEVERAL_SITE_ADDRESSES;
 
 /// Why a service would not serve as it is written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,6 +77,15 @@ fn of_fault(state: &State, fault: &Fault, condition: &Condition) -> Option<Obsta
         ),
         (Kind::Gateway, "ListenersNotValid" | "NoEndpoints") => return None,
         (Kind::Gateway, "HostnameConflict") => ("hostnames", "choose another hostname, port or address"),
+        (Kind::Gateway, "PortSettingConflict") => (
+            "clientPolicy",
+            "give every service of the port the same setting in one `guideway apply`, or choose another port or address",
+        ),
+        (Kind::Gateway, "UnsupportedProtocol") => ("ports", "run `guideway cluster finalize` first"),
+        (Kind::Gateway, "UnsupportedValue") => ("clientPolicy", "terminate TLS, and leave out the plain HTTP ports"),
+        (Kind::Gateway, "AddressNotAssigned") if condition.message.starts_with(SEVERAL_SITE_ADDRESSES) => {
+            ("addresses", "name the one for this site")
+        }
         (Kind::Gateway, "AddressNotUsable") if !has_unusable_address(state, part) => return None,
         (Kind::Gateway, "AddressNotAssigned" | "AddressNotUsable" | "UnsupportedAddress") => (
             "addresses",
@@ -94,7 +104,7 @@ fn of_fault(state: &State, fault: &Fault, condition: &Condition) -> Option<Obsta
     let explanation = match remedy {
         "" => explain::by_reason(condition),
         // These messages end with a remedy for a Gateway.
-        remedy if ["addresses", "hostnames", "ports"].contains(&field) => {
+        remedy if ["addresses", "clientPolicy", "hostnames", "ports"].contains(&field) => {
             let cause = condition.message.split("; ").next().unwrap_or_default();
             Explanation::new(cause, remedy)
         }

@@ -23,7 +23,7 @@ use guideway_status::index::backend_key;
 use guideway_status::view::StateView;
 use guideway_status::wording;
 
-use super::{ENDPOINTS_DOWN, Problem, certificates, frontends};
+use super::{ENDPOINTS_DOWN, Problem, certificates, coalescing, frontends};
 use crate::history::Frontend;
 use crate::state::{FirstCheck, State};
 
@@ -65,6 +65,7 @@ pub(super) fn route_problems_at(state: &State, key: &ObjectKey, now: UnixMillis)
         problems.extend(of_further_findings(state, key));
     }
     problems.extend(certificates::problem(state, key, now.into()));
+    problems.extend(coalescing::problem(state, key));
     problems.sort_by_key(|problem| !problem.is_down);
     problems
 }

@@ -11,6 +11,7 @@ mod reports;
 pub(crate) mod requests;
 pub(crate) mod services;
 mod sharing;
+pub(crate) mod sites;
 mod sources;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::object::Object;
 use guideway_resources::resource::{
     BackendTrafficPolicy, EndpointSlice, ExposurePolicySpec, GatewayAddress, HealthCheck, Listener, ServiceType,
@@ -37,8 +38,8 @@ impl State {
             let Object::ExposurePolicy(policy) = policy else {
                 continue;
             };
-            let before = stored.map(exposed).unwrap_or_default();
-            let new = exposed(object)
+            let before = stored.map(|stored| exposed(stored, self.level)).unwrap_or_default();
+            let new = exposed(object, self.level)
                 .into_iter()
                 .filter(|(what, _)| !before.contains_key(what));
             for (what, field) in new {
@@ -221,7 +222,7 @@ fn forwarding_modes(policy: &BackendTrafficPolicy) -> BTreeMap<Exposed, &'static
 }
 
 /// Everything that an object exposes, with the responsible field.
-fn exposed(object: &Object) -> BTreeMap<Exposed, &'static str> {
+fn exposed(object: &Object, level: u32) -> BTreeMap<Exposed, &'static str> {
     let mut found = BTreeMap::new();
     let mut listeners: &[Listener] = &[];
     match object {
@@ -282,7 +283,7 @@ fn exposed(object: &Object) -> BTreeMap<Exposed, &'static str> {
     }
     for listener in listeners {
         found.insert(Exposed::Port(listener.port), "spec.listeners[].port");
-        if listener.protocol == "TLS" || listener.is_quic() {
+        if listener.protocol == "TLS" || listener.is_quic() || (listener.is_http() && level >= level::SHARED_SITES) {
             let name = HostKey::of(listener.hostname.as_deref());
             found.insert(Exposed::Hostname(name), "spec.listeners[].hostname");
         }

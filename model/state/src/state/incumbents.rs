@@ -3,13 +3,16 @@
 //! Age cannot decide this, since an old Gateway can be edited. So a new listener that conflicts with another Gateway is
 //! held back: it claims nothing until the conflict ends. The held-back set depends on write order, and is therefore
 //! stored.
+//!
+//! A name under another namespace's wildcard is held back too, unless a service claims it: the API has then asked for the permission.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use guideway_plan::node::{BindAddress, SocketKey};
-use guideway_resources::level;
 use guideway_resources::object::ObjectKey;
+use guideway_resources::{level, parts};
+use guideway_status::host::HostKey;
 use guideway_status::index::{Claim, ClaimScope, Claims, HeldBack, Precedence};
 
 use super::State;
@@ -20,8 +23,9 @@ impl State {
         !self.held_back.is_empty() && self.held_back.contains(&HeldBack::of(socket, claim))
     }
 
-    /// Decides which listeners of an owner are held back, now that it wants these claims.
-    pub(super) fn hold_back(&mut self, owner: &ObjectKey, wanted: &Claims) {
+    /// Decides which listeners of an owner are held back, now that it wants these claims. A new level stops no listener whose
+    /// settings disagree with those of its port.
+    pub(super) fn hold_back(&mut self, owner: &ObjectKey, wanted: &Claims, is_new_level: bool) {
         if self.level < level::TENANCY {
             return;
         }
@@ -30,7 +34,10 @@ impl State {
         }
         let before = self.index.claims_of(owner);
         let is_new = |socket: &SocketKey, claim: &Claim| {
-            !(before.iter()).any(|(own, had)| (own, &had.scope, &had.rank) == (socket, &claim.scope, &claim.rank))
+            !before.iter().any(|(own, had)| {
+                (own, &had.scope, &had.rank) == (socket, &claim.scope, &claim.rank)
+                    && (is_new_level || had.preread == claim.preread)
+            })
         };
         let blocked = wanted
             .iter()
@@ -79,7 +86,7 @@ impl State {
         let same_socket = match &claim.scope {
             ClaimScope::Port => self.index.claims.iter_of(socket).find(is_other),
             ClaimScope::Name(name) => {
-                let whole = self.index.holder(socket).filter(|holder| !holder.by_name);
+                let whole = self.index.holder(socket).filter(|holder| !holder.admits(claim));
                 let whole = whole.and_then(|holder| {
                     self.index
                         .claims
@@ -91,7 +98,12 @@ impl State {
                     .flat_map(|wider| self.index.names.iter_of(&(*socket, wider)));
                 (whole.filter(is_other))
                     .or_else(|| self.index.names.iter_of(&(*socket, name.clone())).find(is_other))
-                    .or_else(|| wider.find(is_foreign))
+                    .or_else(|| match self.get(&claim.rank.owner).and_then(parts::owner) {
+                        _ if self.level < level::SHARED_SITES => wider.find(is_foreign),
+                        None => self.foreign_wildcard(socket, claim),
+                        Some(_) => None,
+                    })
+                    .or_else(|| self.dissenter(socket, claim))
             }
         };
         let at = |address| SocketKey { address, ..*socket };
@@ -117,6 +129,33 @@ impl State {
                 }
                 BindAddress::Exactly(_) => None,
             })
+    }
+
+    /// The wildcard of another namespace that would lose clients to a claim. A service's `*` owns no name.
+    pub(crate) fn foreign_wildcard(&self, socket: &SocketKey, claim: &Claim) -> Option<&Claim> {
+        let ClaimScope::Name(name) = &claim.scope else {
+            return None;
+        };
+        let wider = name
+            .wider()
+            .flat_map(|wider| self.index.names.iter_of(&(*socket, wider)));
+        let is_foreign = |other: &&Claim| other.rank.gateway.namespace != claim.rank.gateway.namespace;
+        let is_default_site = |other: &&Claim| {
+            other.scope == ClaimScope::Name(HostKey::any())
+                && self.get(&other.rank.owner).and_then(parts::labelled_service).is_some()
+        };
+        wider.last().filter(is_foreign).filter(|other| !is_default_site(other))
+    }
+
+    /// A listener of another owner whose settings for the whole port a claim would override.
+    fn dissenter(&self, socket: &SocketKey, claim: &Claim) -> Option<&Claim> {
+        let others = || (self.index.claims.iter_of(socket)).filter(|other| other.rank.owner != claim.rank.owner);
+        let agrees = others().any(|other| other.preread.settings == claim.preread.settings);
+        match agrees {
+            true if claim.preread.takes_plaintext => others().find(|other| other.preread.takes_plaintext),
+            true => None,
+            false => others().next(),
+        }
     }
 
     fn is_data_address(&self, address: IpAddr) -> bool {

@@ -83,7 +83,7 @@ impl State {
     pub(super) fn unusable_input_warnings(&self, object: &Object, together: &[&Object]) -> Vec<String> {
         let key = object.key();
         let warning = |content: &Content| {
-            let (input, problem) = ((key.clone(), *content), content.check(object).err()?);
+            let (input, problem) = ((key.clone(), *content), content.check(object, self.level).err()?);
             let is_user = |other: &&Object| inputs::of_object(self, other).contains(&input);
             if !inputs::is_used(self, &input) && !together.iter().any(is_user) {
                 return None;
@@ -106,9 +106,9 @@ impl State {
         if self.level < level::LAST_GOOD || (kept.is_none() && !inputs::is_used(self, input)) {
             return None;
         }
-        match content.check(update) {
+        match content.check(update, self.level) {
             Ok(()) | Err(Unusable::NoCa) => None,
-            Err(Unusable::Invalid(_)) => kept.or_else(|| content.check(stored).is_ok().then_some(stored)),
+            Err(Unusable::Invalid(_)) => kept.or_else(|| content.check(stored, self.level).is_ok().then_some(stored)),
         }
     }
 }

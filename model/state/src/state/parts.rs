@@ -20,11 +20,11 @@ impl State {
         for kind in parts::KINDS {
             let key = Name::of_key(service).key(kind);
             found.extend(self.get(&key));
-            if matches!(kind, Kind::TcpRoute | Kind::UdpRoute) {
-                // The routes of further ports have a hyphen and a number after the name.
+            if matches!(kind, Kind::TcpRoute | Kind::UdpRoute | Kind::BackendTrafficPolicy) {
+                // The routes of further ports and their policies have a hyphen and a number after the name.
                 let before_digits = Name::new(&service.namespace, &format!("{}-0", service.name)).key(kind);
                 let after_digits = Name::new(&service.namespace, &format!("{}-:", service.name)).key(kind);
-                found.extend(self.objects.range(before_digits..after_digits).map(|(_, route)| route));
+                found.extend(self.objects.range(before_digits..after_digits).map(|(_, part)| part));
             }
         }
         found.retain(|object| parts::labelled_service(object).as_ref() == Some(service));

@@ -240,7 +240,7 @@ impl State {
             let mut ports = BTreeSet::new();
             for key in round {
                 let was_ours = self.index.ours.contains(&key);
-                ports.extend(self.claim(&key, events.is_some(), &mut moved));
+                ports.extend(self.claim(&key, events, &mut moved));
                 if was_ours && !self.index.ours.contains(&key) {
                     lost.push(key.clone());
                 }
@@ -261,7 +261,7 @@ impl State {
     }
 
     /// Recomputes the claims of one Gateway or ListenerSet. Returns the ports whose claims changed.
-    fn claim(&mut self, key: &ObjectKey, may_hold_back: bool, moved: &mut BTreeMap<SocketKey, Moved>) -> Vec<u16> {
+    fn claim(&mut self, key: &ObjectKey, events: Option<&Events>, moved: &mut BTreeMap<SocketKey, Moved>) -> Vec<u16> {
         let wanted = Owner::of(self, key).map(|owner| claims(self, &owner));
         if wanted.is_some() {
             self.index.ours.insert(key.clone());
@@ -269,8 +269,8 @@ impl State {
             self.index.ours.remove(key);
         }
         let mut claims = wanted.unwrap_or_default();
-        if may_hold_back {
-            self.hold_back(key, &claims);
+        if let Some(events) = events {
+            self.hold_back(key, &claims, events.finalized);
         }
         claims.retain(|(socket, claim)| !self.is_held_back(socket, claim));
         let mut ports = Vec::new();

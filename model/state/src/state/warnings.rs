@@ -439,13 +439,20 @@ impl Context<'_> {
         });
         let udp: Needs = ("UDP", |listener| listener.protocol == "UDP" || listener.is_quic());
         let tls: Needs = ("TLS", |listener| listener.protocol == "TLS");
+        let by_name: Needs = ("TLS or HTTP", |listener| {
+            listener.protocol == "TLS" || listener.is_http()
+        });
         let passthrough: Needs = ("TLS Passthrough", |listener| {
             listener.protocol == "TLS" && !terminates(listener)
         });
         let terminating: Needs = ("TLS Terminate", terminates);
         let fields = [
             ("timeout.tcp", spec.timeout.tcp != Default::default(), stream),
-            ("timeout.tls", spec.timeout.tls != Default::default(), tls),
+            (
+                "timeout.tls",
+                spec.timeout.tls != Default::default() && spec.redirect_to_https != Some(true),
+                by_name,
+            ),
             ("tcpKeepalive", spec.tcp_keepalive.is_some(), stream),
             ("proxyProtocol", spec.proxy_protocol.is_some(), stream),
             ("udp", spec.udp != Default::default(), udp),

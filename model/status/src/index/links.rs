@@ -7,6 +7,7 @@ use guideway_resources::kind::Kind;
 use guideway_resources::meta::UnixMillis;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
+use guideway_resources::parts::PREVIOUS_CERTIFICATE;
 use guideway_resources::resource::{
     AnyPolicy, AnyRoute, Backend, BackendRef, ClientCertificate, Drain, DrainPhase, Drained, Listener, ListenerSet,
     ParentReference, PolicyTarget, ReferentReference, SecretReference, WriterStatus,
@@ -147,8 +148,11 @@ fn edges_of(object: &Object) -> Vec<Edge> {
             edges.extend(endpoints.addresses().map(|ip| Edge::Address(ip, key.clone())));
         }
         Object::Gateway(gateway) => {
-            edges.push(Edge::Class(gateway.spec.gateway_class_name.clone(), name));
             let key = object.key();
+            let previous = gateway.metadata.annotations.get(PREVIOUS_CERTIFICATE);
+            let previous = previous.map(|secret| Name::new(&name.namespace, secret).key(Kind::Secret));
+            edges.extend(previous.map(|secret| Edge::Certificate(secret, key.clone())));
+            edges.push(Edge::Class(gateway.spec.gateway_class_name.clone(), name));
             edges.extend(certificate_edges(&gateway.spec.listeners, &key));
             edges.extend(secret_edges(gateway.backend_certificate_ref(), &key));
             let authorities = gateway

@@ -1,5 +1,7 @@
 //! Index keys and precedence orders.
 
+use std::collections::BTreeMap;
+
 use guideway_resources::kind::Kind;
 use guideway_resources::meta::ObjectMeta;
 use guideway_resources::name::Name;
@@ -95,6 +97,28 @@ pub struct Claim {
     pub listener: String,
     /// The whole port, or one hostname on it.
     pub scope: ClaimScope,
+    /// How a port that is shared by name must read its connections until it has the name.
+    pub preread: Preread,
+}
+
+/// The part of a listener's configuration that applies before the name is known, and so belongs to the whole port.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Preread {
+    /// Whether the name comes from an HTTP request, and not from a ClientHello.
+    pub is_http: bool,
+    /// Whether the listener takes the clients that send no ClientHello, which only one can.
+    pub takes_plaintext: bool,
+    /// The JSON of each such setting of its ClientTrafficPolicies, by path.
+    pub settings: BTreeMap<&'static str, String>,
+}
+
+impl Preread {
+    /// The path of a setting that keeps two listeners from sharing a port.
+    pub fn disagreement(&self, other: &Preread) -> Option<&'static str> {
+        let mut paths = self.settings.keys().chain(other.settings.keys()).copied();
+        let differing = paths.find(|path| self.settings.get(path) != other.settings.get(path));
+        differing.or((self.takes_plaintext && other.takes_plaintext).then_some("tls.plaintextHostname"))
+    }
 }
 
 impl Claim {
@@ -113,6 +137,6 @@ pub enum ClaimScope {
     /// The whole port: protocols TCP and UDP.
     #[default]
     Port,
-    /// The connections for a host name: protocol TLS.
+    /// The connections for a host name: protocols TLS, QUIC and HTTP. A redirect claims any name.
     Name(HostKey),
 }

@@ -20,6 +20,8 @@ pub struct Allocations {
     pub all: OrdSet<IpAddr>,
     /// Each Gateway, Service or pool with each of its addresses.
     pub of_user: OrdSet<(ObjectKey, IpAddr)>,
+    /// Each address with the Gateways of the sites and redirects that have it.
+    pub sites: OrdSet<(IpAddr, ObjectKey)>,
     /// Users that lack an address or a generated object, and are retried when one may have become available.
     pub waiting: OrdSet<ObjectKey>,
 }

@@ -23,6 +23,15 @@ pub struct Holder {
     pub listener: String,
     /// Whether it is shared by host name.
     pub by_name: bool,
+    /// Whether the names come from HTTP requests.
+    pub is_http: bool,
+}
+
+impl Holder {
+    /// Whether a claim can share the socket group with it.
+    pub fn admits(&self, claim: &Claim) -> bool {
+        self.by_name && claim.scope != ClaimScope::Port && self.is_http == claim.preread.is_http
+    }
 }
 
 /// Why a claim is lost.
@@ -59,13 +68,15 @@ impl Index {
             let by_name = first.scope != ClaimScope::Port;
             let mut agree = true;
             while let Some(sibling) = claims.next_if(|other| other.rank == first.rank) {
-                agree &= by_name && sibling.scope != ClaimScope::Port;
+                agree &=
+                    by_name && sibling.scope != ClaimScope::Port && sibling.preread.is_http == first.preread.is_http;
             }
             if agree {
                 return Some(Holder {
                     rank: first.rank.clone(),
                     listener: first.listener.clone(),
                     by_name,
+                    is_http: first.preread.is_http,
                 });
             }
         }
@@ -79,7 +90,7 @@ impl Index {
         };
         match &claim.scope {
             ClaimScope::Port if !holder.by_name && holder.rank == claim.rank => None,
-            ClaimScope::Name(name) if holder.by_name => self.name_conflict(socket, name, claim, holder),
+            ClaimScope::Name(name) if holder.admits(claim) => self.name_conflict(socket, name, claim, holder),
             ClaimScope::Port | ClaimScope::Name(_) => Some(Conflict::Protocol(holder.clone())),
         }
     }
@@ -89,7 +100,7 @@ impl Index {
         let mut rivals = self
             .names
             .of(&key)
-            .filter(|other| other.rank >= holder.rank && *other != claim);
+            .filter(|other| other.rank >= holder.rank && holder.admits(other) && *other != claim);
         let rival = rivals.find(|other| other.rank <= claim.rank)?;
         Some(Conflict::Hostname {
             owner: rival.rank.owner.clone(),
@@ -105,26 +116,24 @@ impl Index {
     }
 
     /// Claims on the socket whose hostnames overlap `name`. Equal names are excluded, because they are conflicts.
-    pub(crate) fn overlapping<'a>(&'a self, socket: &SocketKey, name: &HostKey) -> Vec<&'a Claim> {
-        let mut found = Vec::new();
-        for wider in name.wider() {
-            found.extend(self.names.iter_of(&(*socket, wider)));
-        }
-        if let Some(prefix) = name.prefix() {
-            let start = (*socket, HostKey::starting_with(prefix));
-            let below = self
-                .names
-                .from(start)
-                .take_while(|((other, key), _)| other == socket && key.has_prefix(prefix))
-                .filter(|((_, key), _)| key != name);
-            found.extend(below.map(|(_, claim)| claim));
-        }
-        found
+    pub fn overlapping<'a>(&'a self, socket: &SocketKey, name: &HostKey) -> impl Iterator<Item = &'a Claim> + use<'a> {
+        let socket = *socket;
+        let wider = Vec::from_iter(name.wider()).into_iter();
+        let wider = wider.flat_map(move |wider| self.names.iter_of(&(socket, wider)));
+        let below = name.prefix().map(|prefix| {
+            let (prefix, own) = (prefix.to_owned(), name.clone());
+            self.names
+                .from((socket, HostKey::starting_with(&prefix)))
+                .take_while(move |((other, key), _)| *other == socket && key.has_prefix(&prefix))
+                .filter(move |((_, key), _)| *key != own)
+                .map(|(_, claim)| claim)
+        });
+        wider.chain(below.into_iter().flatten())
     }
 
     /// Every claim on the socket whose host name overlaps `name`, the same name included.
     pub fn concerned<'a>(&'a self, socket: &SocketKey, name: &HostKey) -> Vec<&'a Claim> {
-        let mut found = self.overlapping(socket, name);
+        let mut found = Vec::from_iter(self.overlapping(socket, name));
         found.extend(self.names.iter_of(&(*socket, name.clone())));
         found
     }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use guideway_resources::level;
+
 use super::EvaluatedListener;
 use crate::condition::{Derived, OVERLAPPING_TLS_CONFIG, enumerate};
 use crate::index::ClaimScope;
@@ -15,7 +17,7 @@ pub(crate) fn overlapping(
     owner: &Owner<'_>,
     evaluated: &EvaluatedListener<'_>,
 ) -> Option<Derived> {
-    if !evaluated.accepted.is_true() {
+    if !evaluated.accepted.is_true() || evaluated.claims().iter().any(|(_, claim)| claim.preread.is_http) {
         return None;
     }
     let certificates = certificates(state, owner, evaluated);
@@ -29,6 +31,16 @@ pub(crate) fn overlapping(
 
 /// Describes the other listeners on the port with overlapping hostnames.
 fn host_names(state: &dyn StateView, evaluated: &EvaluatedListener<'_>) -> Option<String> {
+    // A list would show a default site the names of other tenants, and change with each of them.
+    if state.level() >= level::SHARED_SITES {
+        let overlaps = evaluated.claims().iter().any(|(socket, claim)| match &claim.scope {
+            ClaimScope::Name(name) => state.index().overlapping(socket, name).next().is_some(),
+            ClaimScope::Port => false,
+        });
+        let message =
+            "its host names overlap those of another listener; each name goes to the most specific listener alone";
+        return overlaps.then(|| message.to_owned());
+    }
     let mut others = BTreeSet::new();
     for (socket, claim) in evaluated.claims() {
         if let ClaimScope::Name(name) = &claim.scope {

@@ -1,4 +1,4 @@
-//! Answers the committed TLS-ALPN-01 and HTTP-01 challenges on this node, and the clients of its listeners that redirect.
+//! Answers the committed TLS-ALPN-01 and HTTP-01 challenges on this node.
 //!
 //! One task follows the state, and owns a task for each port that it opens and for each connection. Dropping it ends them all.
 
@@ -11,8 +11,7 @@ use std::time::Duration;
 
 use guideway_acme::Responder;
 use guideway_dataplane::core::acme::ValidationRequest;
-use guideway_dataplane::core::client_hello::HELLO_BYTES;
-use guideway_dataplane::{AcmeChallenges, AcmeResponder, Redirector};
+use guideway_dataplane::{AcmeChallenges, AcmeResponder};
 use guideway_plan::node::Protocol;
 use guideway_resources::meta::Timestamp;
 use guideway_resources::resource::{AcmeChallenge, AcmeChallengeType};
@@ -33,8 +32,6 @@ use crate::system::host_services::HostServices;
 const INTERVAL: Duration = Duration::from_millis(200);
 /// Connections that are answered at once. A further one replaces the oldest, so that idle ones cannot block validation.
 const MAX_CONNECTIONS: usize = 256;
-/// The same for redirects, which have a list of their own, so that they cannot displace a validation.
-const MAX_REDIRECTS: usize = 1024;
 
 /// The port of each challenge, and the namespace of its certificate.
 type Pending = BTreeMap<AcmeChallenge, (u16, String)>;
@@ -49,24 +46,17 @@ impl AcmeResponder for Queue {
 }
 
 /// The tasks of the connections that are being answered, the oldest first.
+#[derive(Default)]
 struct Connections {
     tasks: VecDeque<AbortHandle>,
-    limit: usize,
 }
 
 impl Connections {
-    fn new(limit: usize) -> Connections {
-        Connections {
-            tasks: VecDeque::new(),
-            limit,
-        }
-    }
-
     fn add(&mut self, task: AbortHandle) {
-        if self.tasks.len() >= self.limit {
+        if self.tasks.len() >= MAX_CONNECTIONS {
             self.tasks.retain(|task| !task.is_finished());
         }
-        if self.tasks.len() >= self.limit
+        if self.tasks.len() >= MAX_CONNECTIONS
             && let Some(oldest) = self.tasks.pop_front()
         {
             oldest.abort();
@@ -92,10 +82,6 @@ struct ResponderTask {
 /// Runs until it is dropped.
 pub(crate) async fn run(data_path: DataPath, data_address: Option<IpAddr>) {
     let (sender, mut accepted) = mpsc::channel(MAX_CONNECTIONS);
-    let (redirects, mut redirected) = mpsc::channel(MAX_REDIRECTS);
-    data_path.set_redirector(Redirector(Box::new(move |socket, timeout| {
-        drop(redirects.try_send((std::net::TcpStream::from(socket), timeout)));
-    })));
     let mut task = ResponderTask {
         data_path,
         data_address,
@@ -107,8 +93,7 @@ pub(crate) async fn run(data_path: DataPath, data_address: Option<IpAddr>) {
         of_host: BTreeSet::new(),
         tasks: JoinSet::new(),
     };
-    let mut validations = Connections::new(MAX_CONNECTIONS);
-    let mut redirections = Connections::new(MAX_REDIRECTS);
+    let mut validations = Connections::default();
     let applied = task.data_path.watch();
     let mut due = Box::pin(next_pass(applied.clone(), None));
     loop {
@@ -121,10 +106,6 @@ pub(crate) async fn run(data_path: DataPath, data_address: Option<IpAddr>) {
                 let Ok(stream) = TcpStream::from_std(stream) else { continue };
                 let responder = Arc::clone(&task.responder);
                 validations.add(task.tasks.spawn(async move { responder.answer(stream).await }));
-            }
-            Some((stream, timeout)) = redirected.recv() => {
-                let Ok(stream) = TcpStream::from_std(stream) else { continue };
-                redirections.add(task.tasks.spawn(guideway_acme::redirect(stream, timeout, HELLO_BYTES)));
             }
         }
         while task.tasks.try_join_next().is_some() {}

@@ -166,7 +166,9 @@ impl Hop<'_> {
             return Some(Vertex::Socket(listener.socket));
         };
         let name = match self.tls {
-            Some((HostPattern::Exact(name), TlsHandling::Passthrough)) => name,
+            Some((HostPattern::Exact(name), TlsHandling::Passthrough)) if !port.is_http() => name,
+            Some((HostPattern::Exact(name), _)) if port.is_http() => name,
+            Some(_) if port.is_http() => return Some(Vertex::Socket(listener.socket)),
             Some((_, TlsHandling::Passthrough)) | None => return Some(Vertex::Socket(listener.socket)),
             // Plaintext gets no further than a TLS port.
             Some(_) => &upstream.tls.as_ref()?.hostname,

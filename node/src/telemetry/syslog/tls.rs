@@ -56,7 +56,9 @@ pub(super) fn client_config(settings: &Syslog) -> Result<ClientConfig, SyslogTls
         return Ok(builder.with_no_client_auth());
     };
     let chain = certificates(keys::SYSLOG_CERTIFICATE_FILE.name, certificate)?;
-    let key = PrivateKeyDer::from_pem_file(key).map_err(unusable(keys::SYSLOG_KEY_FILE.name, key))?;
+    let key = read_pem(key)
+        .and_then(|pem| PrivateKeyDer::from_pem_slice(&pem))
+        .map_err(unusable(keys::SYSLOG_KEY_FILE.name, key))?;
     Ok(builder.with_client_auth_cert(chain, key)?)
 }
 
@@ -69,8 +71,13 @@ pub(super) fn explained(error: io::Error) -> io::Error {
     violation.map_or(error, io::Error::other)
 }
 
+fn read_pem(path: &Path) -> Result<Vec<u8>, pem::Error> {
+    let pem = std::fs::read(path).map_err(pem::Error::Io)?;
+    Ok(guideway_resources::certificate::normalized(&pem))
+}
+
 fn certificates(key: &'static str, path: &Path) -> Result<Vec<CertificateDer<'static>>, SyslogTlsError> {
-    let found = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let found = read_pem(path).and_then(|pem| CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>());
     match found {
         Ok(found) if found.is_empty() => Err(pem::Error::NoItemsFound),
         other => other,

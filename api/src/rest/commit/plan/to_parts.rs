@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use guideway_expose::{MANAGER, has_no_settings};
 use guideway_resources::meta::ObjectMeta;
+use guideway_resources::name::Name;
 use guideway_resources::object::spec_equal;
-use guideway_resources::parts::{self, LABEL, NO_LOOPBACK};
+use guideway_resources::parts::{self, LABEL, NO_LOOPBACK, PREVIOUS_CERTIFICATE};
 use guideway_resources::resource::ExposedService;
 use guideway_resources::validation::{Cause, CauseReason};
 use guideway_resources::{Kind, Object, ObjectKey};
@@ -104,6 +105,7 @@ impl Planner<'_> {
         self.claim_name(&key, &service.metadata.name)?;
         if let Some(stored) = stored {
             keep_additions(&mut object, stored);
+            keep_certificate(state, &mut object, stored, service.spec.acme);
         }
         parts::set_owner(&mut object, owner);
         let mut command = put(state, object);
@@ -276,11 +278,33 @@ fn keep_additions(part: &mut Object, stored: &Object) {
     }
 }
 
+/// Lets a Gateway that changes to ACME serve its earlier certificate until the order succeeds.
+fn keep_certificate(state: &State, part: &mut Object, stored: &Object, is_acme: bool) {
+    let secret_of = |object: &Object| {
+        let Object::Gateway(gateway) = object else { return None };
+        let mut references = gateway
+            .spec
+            .listeners
+            .iter()
+            .flat_map(|listener| &listener.tls)
+            .flat_map(|tls| &tls.certificate_refs);
+        Some(Name::new(&gateway.metadata.namespace, &references.next()?.name).key(Kind::Secret))
+    };
+    let (before, after) = (secret_of(stored), secret_of(part));
+    let annotations = &mut part.meta_mut().annotations;
+    if !is_acme || after.as_ref().is_none_or(|secret| state.get(secret).is_some()) {
+        annotations.remove(PREVIOUS_CERTIFICATE);
+    } else if let Some(before) = before.filter(|before| Some(before) != after.as_ref()) {
+        annotations.insert(PREVIOUS_CERTIFICATE.to_owned(), before.name);
+    }
+}
+
 /// Refuses to pick among address pools by their names: one may be public, and the other private.
 fn check_address_pool(state: &State, service: &ExposedService) -> Result<(), Status> {
-    let gateway = guideway_resources::name::Name::of(&service.metadata).key(Kind::Gateway);
+    let gateway = Name::of(&service.metadata).key(Kind::Gateway);
     let has_any = matches!(state.get(&gateway), Some(Object::Gateway(stored)) if stored.spec.addresses.is_empty());
-    if has_any || !service.spec.addresses.is_empty() {
+    let joins = service.spec.is_site() && state.has_sites(&gateway.namespace);
+    if has_any || joins || !service.spec.addresses.is_empty() {
         return Ok(());
     }
     let Some(pools) = state.tied_address_pools(&gateway) else {

@@ -310,8 +310,8 @@ impl ActiveHealthCheck {
 impl TlsActiveHealthCheck {
     pub(super) fn probe(self) -> TlsProbe {
         let pem = self.ca_certificates.as_ref();
-        // Validation has already parsed this PEM.
-        let authorities = pem.map(|pem| pem::authorities_of_pem(pem.as_bytes()).unwrap_or_default());
+        // Validation has already parsed this PEM. The result identifies the check in the replicated state, so it is read as it is.
+        let authorities = pem.map(|pem| pem::read_authorities(Some(pem.as_bytes())).unwrap_or_default());
         let trust = match authorities {
             Some(authorities) => Trust::Authorities(authorities),
             None if self.well_known_ca_certificates.is_some() => Trust::System,
@@ -325,7 +325,13 @@ impl TlsActiveHealthCheck {
 
     fn check(&self, path: &str, errors: &mut FieldErrors) {
         if let Some(pem) = &self.ca_certificates {
-            if let Err(error) = pem::authorities_of_pem(pem.as_bytes()) {
+            let whole = pem::authorities_of_pem(pem.as_bytes()).and_then(|all| {
+                match pem::read_authorities(Some(pem.as_bytes())) {
+                    Ok(read) if read == all => Ok(()),
+                    _ => Err(pem::InvalidPem::Damaged("a BEGIN or END does not begin its line")),
+                }
+            });
+            if let Err(error) = whole {
                 errors.invalid_text(
                     format!("{path}.caCertificates"),
                     &format!("{} characters", pem.len()),

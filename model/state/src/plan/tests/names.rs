@@ -184,7 +184,7 @@ fn listener_without_certificate_reserves_its_hostnames() {
     let both = compile_small(&world.state, Some(&renewed));
     let certificates = |plan: &Plan| match &port(plan).listeners[0].handling {
         TlsHandling::Terminate { certificates } => certificates.to_vec(),
-        TlsHandling::Passthrough => Vec::new(),
+        TlsHandling::Passthrough | TlsHandling::PlainHttp => Vec::new(),
     };
     let (old, new) = (certificates(&renewed), certificates(&both));
     assert_eq!(new.len(), 2);

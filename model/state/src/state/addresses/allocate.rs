@@ -71,6 +71,7 @@ impl State {
                     self.decide_auto_assignment(&key, before.as_ref());
                     users.insert(key);
                 }
+                Kind::ExposedService => self.index_site(&Name::of_key(&key).key(Kind::Gateway)),
                 Kind::IpAddressPool => {
                     everyone = true;
                     users.insert(key);
@@ -124,7 +125,8 @@ impl State {
                     [] => before.is_none() || was || holds || returns,
                     addresses => addresses.iter().any(is_open),
                 };
-                asks && (holds || self.candidate_pools(key, None).is_ok())
+                let joins = || self.address_to_join(key, None, &BTreeSet::new()) != Ok(None);
+                asks && (holds || self.candidate_pools(key, None).is_ok() || joins())
             }
             _ => was,
         };
@@ -188,7 +190,9 @@ impl State {
             let is_source = pool.is_some_and(|pool| pool.spec.purpose == PoolPurpose::Source);
             users.push(Arc::new(AddressUser::of(user, is_source)));
             self.index.allocations.of_user.insert((user.clone(), address));
+            self.index_site(user);
         } else {
+            self.index.allocations.sites.remove(&(address, user.clone()));
             self.index.allocations.of_user.remove(&(user.clone(), address));
         }
         // The other users are affected only if the address comes or goes.
@@ -230,6 +234,9 @@ impl State {
                     self.index.allocations.of_user.insert((user.key(), address));
                 }
             }
+        }
+        for user in self.possible_users() {
+            self.index_site(&user);
         }
         for user in self.possible_users() {
             self.update_waiting(&user);

@@ -54,7 +54,7 @@ impl State {
     }
 
     /// A pool without `autoAssign` counts too: the user could have named it.
-    fn may_assign(&self, user: &ObjectKey, address: IpAddr, named_pool: Option<&str>) -> bool {
+    pub(super) fn may_assign(&self, user: &ObjectKey, address: IpAddr, named_pool: Option<&str>) -> bool {
         self.address_pool_of(address).is_some_and(|pool| {
             named_pool.is_none_or(|name| name == pool.metadata.name)
                 && self.check_exact(user, address).is_ok()

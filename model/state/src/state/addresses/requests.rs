@@ -157,6 +157,9 @@ impl State {
         if let Some(address) = self.preferred_address(user, pool, family, held) {
             return Ok(address);
         }
+        if let Some(address) = self.address_to_join(user, pool, held)? {
+            return Ok(address);
+        }
         let pools = self.candidate_pools(user, pool)?;
         let assignable: Vec<_> = pools
             .iter()

@@ -41,9 +41,11 @@ impl State {
         let Some(floating) = self.floating_address(address).filter(|_| is_allowed) else {
             return false;
         };
-        let wanted = self.port_uses(gateway);
+        let (wanted, is_site) = (self.port_uses(gateway), self.is_site(gateway));
         floating.status.users.iter().all(|user| {
             let taken = match user.kind {
+                // Sites share their ports. If two cannot, the write is refused, which is better than another address.
+                AddressUserKind::Gateway if is_site && self.is_site(&user.key()) => return true,
                 AddressUserKind::Gateway => self.port_uses(&user.key()),
                 AddressUserKind::Api => self.api_port_uses(),
                 _ => return false,
@@ -56,6 +58,7 @@ impl State {
     fn port_uses(&self, gateway: &ObjectKey) -> Vec<PortUse<'_>> {
         let sets = self.index.sets_of_gateway.iter_of(&Name::of_key(gateway));
         let keys = sets.map(|set| set.key(Kind::ListenerSet)).chain([gateway.clone()]);
+        let is_http = |listener: &Listener| listener.is_http() && self.level >= level::SHARED_SITES;
         let mut uses = Vec::new();
         for owner in keys.filter_map(|key| Owner::of(self, &key)) {
             uses.extend(owner.listeners.iter().map(|listener: &Listener| {
@@ -67,7 +70,7 @@ impl State {
                     is_udp: listener.protocol == "UDP" || listener.is_quic(),
                     ports: listener.port..=last,
                     hostname: (listener.hostname.as_deref())
-                        .filter(|_| listener.protocol == "TLS" || listener.is_quic()),
+                        .filter(|_| listener.protocol == "TLS" || listener.is_quic() || is_http(listener)),
                 }
             }));
         }

@@ -6,6 +6,7 @@ use guideway_resources::kind::Kind;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::AnyRoute;
+use guideway_resources::{level, parts};
 use guideway_status::index::{backend_key, target_key};
 use guideway_status::view::StateView;
 
@@ -22,7 +23,8 @@ impl State {
         work.dirty_status.insert(key.clone());
         let generation = |object: &Object| (object.meta().uid.clone(), object.meta().generation);
         let same_spec = before.map(generation) == now.map(generation)
-            && !guideway_status::loopback::restrictions_differ(self.level, before, now);
+            && !guideway_status::loopback::restrictions_differ(self.level, before, now)
+            && !self.sites_differ(before, now);
         self.queue_drain_status(before, now, work);
         match key.kind {
             Kind::Namespace => {
@@ -85,6 +87,9 @@ impl State {
                     let targets = policy.targets.iter();
                     for target in targets.filter_map(|target| target_key(target, &key.namespace)) {
                         self.queue_policy_status(&target, work);
+                        if key.kind == Kind::ClientTrafficPolicy {
+                            self.queue_claims(&target, work);
+                        }
                         self.queue_target_status(key.kind, target, work);
                     }
                 }
@@ -103,6 +108,28 @@ impl State {
             Kind::KubernetesSource | Kind::OidcProvider | Kind::ExposedService => {}
             // Admission, allocation and `Affected` deal with them.
             Kind::ResourceQuota | Kind::ExposurePolicy => {}
+        }
+    }
+
+    /// Whether a Gateway's metadata has changed in a way that matters for its claims or its certificate.
+    fn sites_differ(&self, before: Option<&Object>, now: Option<&Object>) -> bool {
+        let marks = |object: &Object| {
+            let previous = object.meta().annotations.get(parts::PREVIOUS_CERTIFICATE).cloned();
+            (parts::owner(object), previous)
+        };
+        let is_gateway = now.is_some_and(|object| object.kind() == Kind::Gateway);
+        is_gateway && self.level >= level::SHARED_SITES && before.map(marks) != now.map(marks)
+    }
+
+    /// Queues the claims of a ClientTrafficPolicy's target, which have the settings of a shared port.
+    fn queue_claims(&self, target: &ObjectKey, work: &mut Work) {
+        if self.level < level::SHARED_SITES || !self.index.ours.contains(target) {
+            return;
+        }
+        work.dirty_claims.insert(target.clone());
+        if target.kind == Kind::Gateway {
+            let sets = self.index.sets_of_gateway.iter_of(&Name::of_key(target));
+            work.dirty_claims.extend(sets.map(|set| set.key(Kind::ListenerSet)));
         }
     }
 

@@ -177,7 +177,7 @@ fn only_serving_plans_need_the_key() {
     let served = |plan: &guideway_plan::plan::Plan| match &plan.listeners[0].service {
         guideway_plan::plan::ListenerService::Tls(port) => match &port.listeners[0].handling {
             TlsHandling::Terminate { certificates } => (certificates[0].chain.len(), certificates[0].key.clone()),
-            TlsHandling::Passthrough => panic!("expected mode Terminate"),
+            TlsHandling::Passthrough | TlsHandling::PlainHttp => panic!("expected mode Terminate"),
         },
         other => panic!("{other:?}"),
     };

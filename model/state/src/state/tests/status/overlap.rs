@@ -41,7 +41,7 @@ fn hostname_overlap_is_reported_on_both() {
     let (reason, message) = overlapping(&world, "exact").expect("an overlap condition");
     assert_eq!(reason, "OverlappingHostnames");
     assert!(
-        message.contains("\"wild\"") && message.contains("*.example.com"),
+        message.contains("most specific listener") && !message.contains("example.com"),
         "{message}"
     );
     assert!(overlapping(&world, "wild").is_some());
