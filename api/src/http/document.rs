@@ -89,6 +89,8 @@ pub(crate) fn from_yaml(text: &[u8]) -> Result<Document, Malformed> {
         let (line, column) = error.location().map_or((0, 0), |at| (at.line(), at.column()));
         let problem = if has_several_documents(text) {
             SEVERAL_DOCUMENTS.to_owned()
+        } else if matches!(error.without_snippet(), serde_saphyr::Error::UnknownAnchor { .. }) {
+            "a value that begins with * needs quotes, as in \"*.example.com\"".to_owned()
         } else {
             error.without_snippet().to_string()
         };

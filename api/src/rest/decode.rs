@@ -215,11 +215,12 @@ fn undecodable(target: &Target, name: &str, causes: Vec<Cause>) -> Status {
             _ => format_cause(cause),
         })
         .collect();
-    Status::bad_request(format!(
-        "{kind} in version {:?} cannot be handled as a {kind}: strict decoding error: {}",
-        target.version,
-        errors.join(", ")
-    ))
+    let (errors, version) = (errors.join(", "), &target.version);
+    Status::bad_request(match target.resource.group {
+        "guideway.dev" => format!("{kind} {name:?}: {errors}; correct or remove it"),
+        // These kinds are Kubernetes' too, and so is the message.
+        _ => format!("{kind} in version {version:?} cannot be handled as a {kind}: strict decoding error: {errors}"),
+    })
     .about(target.resource.group, kind, name)
     .with_causes(causes)
 }

@@ -49,9 +49,12 @@ fn check(format: Format, bytes: &[u8]) {
     assert!(own.all(|found| (1..=lines).contains(&found.line)));
     let has_error = import.diagnostics.iter().any(|found| found.is_error);
     assert_eq!(has_error, !import.left_out.is_empty());
-    let objects = import.objects.iter();
-    let names: BTreeSet<_> = objects
-        .map(|object| (object["kind"].as_str(), object["metadata"]["name"].as_str()))
-        .collect();
-    assert_eq!(names.len(), import.objects.len());
+    for objects in [&import.objects, &import.manifests] {
+        let names = BTreeSet::from_iter(
+            objects
+                .iter()
+                .map(|object| (object["kind"].as_str(), object["metadata"]["name"].as_str())),
+        );
+        assert_eq!(names.len(), objects.len());
+    }
 }

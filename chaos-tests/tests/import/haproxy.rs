@@ -4,6 +4,7 @@
 //! Needs HAProxy and the tools: openssl.
 
 mod faults;
+mod services;
 pub(crate) mod single_writer;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -290,7 +291,7 @@ fn tls_termination_and_client_certificates_agree() {
     unprivileged::own(folder.path());
     let sections = format!(
         "listen db\n bind ADDRESS:{port} ssl crt {bundle} verify required ca-file {}\n \
-         use_backend blue if {{ ssl_fc_sni blue.example }}\n server a {}\nbackend blue\n server a {}\n\
+         use_backend blue if {{ ssl_fc_sni db.example }}\n server a {}\nbackend blue\n server a {}\n\
          frontend choices\n default_backend blue\n \
          bind ADDRESS:{strict} ssl crt {bundle} no-tlsv13 ciphers ECDHE+AESGCM:CHACHA20:!AES128:-CHACHA20\n \
          bind ADDRESS:{recent} ssl crt {bundle} ssl-min-ver TLSv1.3 ciphersuites TLS_AES_256_GCM_SHA384 curves secp384r1:P-256",
@@ -301,10 +302,10 @@ fn tls_termination_and_client_certificates_agree() {
     );
     let pair = Pair::start(&cluster, port, &sections);
     for (label, name, certificate, is_served) in [
-        ("red", "db.example", Some(&client), true),
-        ("blue", "blue.example", Some(&client), true),
-        ("red", "db.example", Some(&untrusted), false),
-        ("red", "db.example", None, false),
+        ("red", "other.example", Some(&client), true),
+        ("blue", "db.example", Some(&client), true),
+        ("red", "other.example", Some(&untrusted), false),
+        ("red", "other.example", None, false),
     ] {
         pair.agree(port, &is_served, |listener| {
             tls_client::is_greeted(listener, label, &["-servername", name], certificate)
@@ -400,5 +401,8 @@ fn apply_names_the_importer_and_either_importer_takes_the_pair() {
                 .args(arguments),
         )
     });
-    assert!(one.contains("value: \"192.0.2.9\"") && one == other, "{one}\n{other}");
+    assert!(
+        one.contains("addresses: [\"192.0.2.9\"]") && one == other,
+        "{one}\n{other}"
+    );
 }

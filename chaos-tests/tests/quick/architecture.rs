@@ -33,7 +33,7 @@ const MAY_SEE: [(&str, &[&str]); 41] = [
     ("expose", &["resources"]),
     ("https", &["resources", "x509"]),
     ("acme", &["https", "plan", "resources", "state"]),
-    ("import", &["resources"]),
+    ("import", &["expose", "resources"]),
     ("duties", &["plan", "resources", "state"]),
     ("oidc", &["https", "resources"]),
     ("wire", &["plan", "resources", "state"]),

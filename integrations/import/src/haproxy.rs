@@ -7,11 +7,13 @@ mod check;
 mod condition;
 mod config;
 mod destination;
+mod environment;
 mod frontend;
 mod http_mode;
 mod keywords;
 mod options;
 mod quorum;
+mod redirect;
 mod routing;
 mod rules;
 mod server;
@@ -56,7 +58,7 @@ pub(crate) fn translate(report: &Report<'_>, source: &Source, output: &mut servi
         .proxies()
         .filter(|proxy| proxy.listens() && !http_mode::is_status_page(&config, proxy))
     {
-        match frontend::translate(&context, &proxy, &mut imported) {
+        match report.attempt(|| frontend::translate(&context, &proxy, &mut imported)) {
             Ok(service) => output.services.push(service),
             Err(problem) => {
                 failed.insert(proxy.section.line);

@@ -17,8 +17,9 @@ pub(crate) fn translate(report: &Report<'_>, source: &Source, config: &mut Confi
     for block in &root.children {
         let title = block.words.join(" ");
         let result = match block.name() {
-            "vrrp_instance" => vrrp::translate(report, block, config),
-            "virtual_server" => virtual_server::translate(report, &root, block, config.virtual_server_acl.as_ref())
+            "vrrp_instance" => report.attempt(|| vrrp::translate(report, block, config)),
+            "virtual_server" => report
+                .attempt(|| virtual_server::translate(report, &root, block, config.virtual_server_acl.as_ref()))
                 .map(|service| config.services.push(service)),
             // Only what refers to these has an effect.
             name if is_one_of(

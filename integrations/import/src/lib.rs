@@ -1,14 +1,16 @@
 //! Translates the configurations of HAProxy, keepalived, nginx and MetalLB into manifests.
 //!
 //! Each importer parses its format into the intermediate form of `service.rs`, from which `render.rs` builds and validates the
-//! objects. The translation fails closed: a setting that decides which server gets a client, when a server is down, or who is
-//! admitted is either translated, or leaves its service out. A directive is dropped only if a list names it as one that no client or
-//! server can notice.
+//! objects. `services.rs` collapses those into ExposedServices where it can.
+//!
+//! The translation fails closed: a setting that decides which server gets a client, when a server is down, or who is admitted is either
+//! translated, or leaves its service out. A directive is dropped only if a list names it as one that no client or server can notice.
 #![forbid(unsafe_code)]
 
 mod acl;
 mod format;
 mod haproxy;
+mod hostname_regex;
 mod keepalived;
 mod manifest;
 mod metallb;
@@ -19,20 +21,20 @@ mod probe;
 mod render;
 mod report;
 mod service;
+mod services;
 mod tree;
 mod units;
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use guideway_resources::resource::Authorization;
 use serde_json::Value;
 
 pub use self::format::Format;
+use self::render::Wildcard;
 use self::report::Report;
 use self::service::{Config, Pool};
-
-/// The label of the imported objects; its value is the format.
-pub const LABEL: &str = "guideway.dev/import";
 
 /// The files and environment variables that a configuration refers to.
 pub trait Host {
@@ -82,8 +84,12 @@ pub struct Options<'a> {
 /// The result of a translation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Import {
-    /// The manifests, without namespaces.
+    /// The manifests to apply, without namespaces: ExposedServices, and the objects of whatever no service can say.
+    pub manifests: Vec<Value>,
+    /// The same configuration without ExposedServices.
     pub objects: Vec<Value>,
+    /// Whether the file itself has a service or an address pool, apart from [`Options::keepalived`].
+    pub has_own_objects: bool,
     /// Untranslated directives, in file order.
     pub diagnostics: Vec<Diagnostic>,
     /// The services and pools that have no manifests, such as `listen db`.
@@ -152,9 +158,23 @@ pub fn import(format: Format, file: File<'_>, options: &Options<'_>, host: &dyn 
     if options.uses_auto {
         config.use_auto();
     }
-    let objects = render::render(&report, &config, &options.addresses);
+    let floating = Vec::from_iter(config.floating.keys().copied());
+    let wildcard = Wildcard {
+        given: &options.addresses,
+        floating: &floating,
+    };
+    let rendered = render::render(&report, &config, wildcard);
     Ok(Import {
-        has_choice_of_mode: has_choice_of_mode && !objects.is_empty(),
-        ..report.finish(objects)
+        manifests: without_repeats(services::manifests(&report, &config, &rendered, wildcard)),
+        has_own_objects: rendered.iter().any(|one| one.format == format),
+        has_choice_of_mode: has_choice_of_mode && !rendered.is_empty(),
+        objects: without_repeats(rendered.into_iter().flat_map(|one| one.objects).collect()),
+        ..report.finish()
     })
+}
+
+fn without_repeats(mut objects: Vec<Value>) -> Vec<Value> {
+    let mut seen = BTreeSet::new();
+    objects.retain(|object| seen.insert([&object["kind"], &object["metadata"]["name"]].map(Value::to_string)));
+    objects
 }

@@ -86,17 +86,23 @@ pub(crate) fn translate(report: &Report<'_>, source: &Source, config: &mut Confi
         ));
     }
     for stream in streams {
-        let inherited = check_block(report, stream);
+        let has_servers = stream.last("server").is_some();
+        let inherited = has_servers.then(|| check_block(report, stream)).and_then(Result::err);
         for server in stream.all("server") {
             let title = format!("server {}", server.last("listen").map_or("without listen", Node::value));
-            let known = inherited.clone().and_then(|()| check_block(report, server));
             let scope = Scope {
                 report,
                 stream,
                 server,
                 workers,
             };
-            match known.and_then(|()| server::translate(&scope, &title)) {
+            let translated = report.attempt(|| {
+                let (known, service) = (check_block(report, server), server::translate(&scope, &title));
+                let problems = [inherited.clone(), known.err(), service.as_ref().err().cloned()];
+                report.first_of(problems.into_iter().flatten())?;
+                service
+            });
+            match translated {
                 Ok(service) => config.services.push(service),
                 Err(problem) => report.leave_out(&title, &problem),
             }

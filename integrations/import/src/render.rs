@@ -1,21 +1,25 @@
-//! Builds and validates the objects of the intermediate form.
+//! Builds and validates the objects of the intermediate form, as Gateways, routes, Backends and policies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use guideway_resources::Kind;
 use guideway_resources::resource::{
     BackendSpec, BackendTrafficPolicySpec, ClientTrafficPolicySpec, Gateway, PolicyTarget,
 };
+use guideway_resources::{Kind, parts};
 use serde_json::{Value, json};
 
+use crate::Format;
 use crate::manifest::Manifest;
 use crate::report::{Problem, Report};
 use crate::service::{Backend, Config, Listener, Protocol, Service};
-use crate::{Format, LABEL};
 
 /// A backend with more hostnames gets several TLSRoutes.
-const MAX_HOSTNAMES: usize = 16;
+pub(crate) const MAX_HOSTNAMES: usize = 16;
+/// A backend of more listeners gets several routes.
+const MAX_PARENTS: usize = 32;
+/// A section with more rules on `Host` gets several Gateways.
+const MAX_LISTENERS: usize = 64;
 
 /// Listeners share a route if all these fields are equal.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,30 +31,59 @@ struct Route<'a> {
     hostnames: Vec<&'a str>,
 }
 
-/// The objects of all valid pools and services. Wildcard binds listen on `addresses`, or else on the VRRP addresses.
-pub(crate) fn render(report: &Report<'_>, config: &Config, addresses: &[IpAddr]) -> Vec<Value> {
-    let floating: Vec<IpAddr> = config.floating.keys().copied().collect();
-    let wildcard = if addresses.is_empty() { &floating[..] } else { addresses };
-    let (mut objects, mut seen) = (Vec::new(), BTreeSet::new());
-    let mut add = |format: Format, line: usize, title: &str, mut manifests: Vec<Manifest>| {
-        for manifest in &mut manifests {
-            (manifest.metadata.labels).insert(LABEL.to_owned(), format.command().to_owned());
+/// The valid objects of one pool or service.
+pub(crate) struct Rendered<'a> {
+    /// `None` for a pool.
+    pub(crate) service: Option<&'a Service>,
+    pub(crate) format: Format,
+    pub(crate) objects: Vec<Value>,
+}
+
+/// The addresses of wildcard binds: those that the user has given, or else the VRRP addresses.
+#[derive(Clone, Copy)]
+pub(crate) struct Wildcard<'a> {
+    pub(crate) given: &'a [IpAddr],
+    pub(crate) floating: &'a [IpAddr],
+}
+
+impl Wildcard<'_> {
+    /// The addresses of a listener's Gateway.
+    pub(crate) fn addresses_of(self, listener: &Listener) -> Vec<IpAddr> {
+        match listener.address {
+            Some(address) => vec![address],
+            None if self.given.is_empty() => Vec::from_iter(
+                self.floating
+                    .iter()
+                    .copied()
+                    .filter(|ip| ip.is_ipv4() || listener.has_ipv6),
+            ),
+            None => self.given.to_vec(),
         }
-        let validated = manifests.iter().map(|manifest| manifest.validated(report, line));
-        let validated = match validated.collect::<Result<Vec<Value>, Problem>>() {
-            Ok(validated) => validated,
-            Err(problem) => return report.leave_out(title, &problem),
-        };
-        for (manifest, json) in manifests.into_iter().zip(validated) {
-            // Services share Backends and certificates.
-            if seen.insert((manifest.kind, manifest.metadata.name)) {
-                objects.push(json);
+    }
+}
+
+/// The objects of all valid pools and services. Services share Backends and certificates, which each of them has.
+pub(crate) fn render<'a>(report: &Report<'_>, config: &'a Config, wildcard: Wildcard<'_>) -> Vec<Rendered<'a>> {
+    let mut rendered = Vec::new();
+    let mut add =
+        |service: Option<&'a Service>, format: Format, line: usize, title: &str, mut manifests: Vec<Manifest>| {
+            let is_part = |manifest: &&mut Manifest| parts::KINDS.contains(&manifest.kind);
+            for manifest in manifests.iter_mut().filter(is_part) {
+                (manifest.metadata.labels).insert(parts::IMPORT_LABEL.to_owned(), format.command().to_owned());
             }
-        }
-    };
+            let validated = manifests.iter().map(|manifest| manifest.validated(report, line));
+            match validated.collect::<Result<Vec<Value>, Problem>>() {
+                Ok(objects) => rendered.push(Rendered {
+                    service,
+                    format,
+                    objects,
+                }),
+                Err(problem) => report.leave_out(title, &problem),
+            }
+        };
     for pool in &config.pools {
         let manifest = Manifest::with_spec(Kind::IpAddressPool, &pool.name, json!(pool.spec));
-        add(pool.format, pool.line, &pool.title, vec![manifest]);
+        add(None, pool.format, pool.line, &pool.title, vec![manifest]);
     }
     let groups = affinity_groups(&config.services);
     for service in &config.services {
@@ -59,14 +92,21 @@ pub(crate) fn render(report: &Report<'_>, config: &Config, addresses: &[IpAddr])
             continue;
         }
         add(
+            Some(service),
             service.format,
             service.line,
             &service.title,
-            service_objects(report, service, &groups, (addresses, &floating)),
+            service_objects(report, service, &groups, wildcard),
         );
     }
-    check_addresses(report, config, wildcard, !addresses.is_empty());
-    objects
+    let is_given = !wildcard.given.is_empty();
+    check_addresses(
+        report,
+        config,
+        if is_given { wildcard.given } else { wildcard.floating },
+        is_given,
+    );
+    rendered
 }
 
 fn check_loopback(report: &Report<'_>, service: &Service) -> Result<(), Problem> {
@@ -92,9 +132,14 @@ fn check_addresses(report: &Report<'_>, config: &Config, wildcard: &[IpAddr], is
         service.listeners.iter().any(|listener| listener.address == address)
     };
     let wildcards: Vec<&Service> = config.services.iter().filter(|service| binds(service, None)).collect();
-    if let (Some(second), []) = (wildcards.get(1), wildcard) {
-        let message =
-            "in a cluster with an IPAddressPool, each wildcard bind takes another address; `--address` puts all on one";
+    // Sites share one address.
+    let is_site = |listener: &Listener| {
+        listener.protocol != Protocol::Tcp && listener.protocol != Protocol::Udp
+            || listener.policy.redirect_to_https.is_some()
+    };
+    let has_only_sites = wildcards.iter().flat_map(|service| &service.listeners).all(is_site);
+    if let (Some(second), [], false) = (wildcards.get(1), wildcard, has_only_sites) {
+        let message = "in a cluster with an IPAddressPool, each wildcard bind but those of sites takes another address; `--address` puts all on one";
         report.warn(second.line, message);
     }
     let listeners = config.services.iter().flat_map(|service| &service.listeners);
@@ -126,7 +171,7 @@ fn check_addresses(report: &Report<'_>, config: &Config, wildcard: &[IpAddr], is
 }
 
 /// The affinity tables that several listeners use, which keep a client on one server across all of them.
-fn affinity_groups(services: &[Service]) -> BTreeSet<&str> {
+pub(crate) fn affinity_groups(services: &[Service]) -> BTreeSet<&str> {
     let (mut used, mut shared) = (BTreeSet::new(), BTreeSet::new());
     for service in services {
         for listener in &service.listeners {
@@ -144,18 +189,12 @@ fn service_objects(
     report: &Report<'_>,
     service: &Service,
     groups: &BTreeSet<&str>,
-    (given, floating): (&[IpAddr], &[IpAddr]),
+    wildcard: Wildcard<'_>,
 ) -> Vec<Manifest> {
     // A Gateway serves every listener on every address, so each set of addresses gets its own.
     let mut gateways: BTreeMap<(Option<IpAddr>, Vec<IpAddr>), Vec<&Listener>> = BTreeMap::new();
     for listener in &service.listeners {
-        let addresses = match listener.address {
-            Some(address) => vec![address],
-            None if given.is_empty() => {
-                Vec::from_iter(floating.iter().copied().filter(|ip| ip.is_ipv4() || listener.has_ipv6))
-            }
-            None => given.to_vec(),
-        };
+        let addresses = wildcard.addresses_of(listener);
         gateways
             .entry((listener.address, addresses))
             .or_default()
@@ -163,9 +202,16 @@ fn service_objects(
     }
     let mut objects = Vec::new();
     let mut routes: BTreeMap<Route<'_>, Vec<Value>> = BTreeMap::new();
-    for (key, listeners) in gateways {
-        let name = report.name("Gateway", &format!("{} {key:?}", service.line), &service.name);
-        objects.push(gateway(&name, &key.1, &listeners));
+    let divided = gateways.iter().flat_map(|(key, listeners)| {
+        let has_hosts = listeners.iter().any(|listener| listener.protocol == Protocol::Http);
+        let parts = listeners.chunks(if has_hosts { MAX_LISTENERS } else { usize::MAX });
+        parts
+            .enumerate()
+            .map(move |(number, listeners)| (key, number, listeners))
+    });
+    for (key, number, listeners) in divided {
+        let name = report.name("Gateway", &format!("{} {key:?} {number}", service.line), &service.name);
+        objects.push(gateway(&name, &key.1, listeners));
         for listener in listeners {
             objects.extend(client_policy(report, &name, listener));
             objects.extend(listener.objects.iter().cloned());
@@ -177,30 +223,46 @@ fn service_objects(
     }
     for (route, parents) in &routes {
         if let Some(backend) = service.backends.get(route.backend) {
-            let mut policy = backend.policy.clone();
-            if let Some(table) = &backend.affinity_table
-                && groups.contains(table.as_str())
-                && let Some(affinity) = &mut policy.affinity
-            {
-                affinity.client_ip.get_or_insert_default().group = Some(report.name("group", table, table));
+            for (number, parents) in parents.chunks(MAX_PARENTS).enumerate() {
+                let policy = backend_policy(report, backend, groups);
+                let name = report.name("route", &format!("{} {route:?} {number}", service.line), &backend.name);
+                objects.extend(route_objects(report, &name, route, parents, backend, policy));
             }
-            let name = report.name("route", &format!("{} {route:?}", service.line), &backend.name);
-            objects.extend(route_objects(report, &name, route, parents, backend, policy));
         }
     }
     objects
+}
+
+/// The policy of the routes to a backend, without targets.
+pub(crate) fn backend_policy(
+    report: &Report<'_>,
+    backend: &Backend,
+    groups: &BTreeSet<&str>,
+) -> BackendTrafficPolicySpec {
+    let mut policy = backend.policy.clone();
+    if let Some(table) = &backend.affinity_table
+        && groups.contains(table.as_str())
+        && let Some(affinity) = &mut policy.affinity
+    {
+        affinity.client_ip.get_or_insert_default().group = Some(report.name("group", table, table));
+    }
+    policy
 }
 
 fn protocol(listener: &Listener) -> &'static str {
     match listener.protocol {
         Protocol::Tcp => "TCP",
         Protocol::Udp => "UDP",
+        Protocol::Http => guideway_resources::resource::Listener::HTTP,
         Protocol::Passthrough | Protocol::Terminate(_) => "TLS",
     }
 }
 
 fn listener_name(listener: &Listener) -> String {
-    let name = format!("{}-{}", protocol(listener).to_ascii_lowercase(), listener.port);
+    let prefix = protocol(listener)
+        .trim_start_matches("guideway.dev/")
+        .to_ascii_lowercase();
+    let name = format!("{prefix}-{}", listener.port);
     match listener.hostname.strip_prefix('*') {
         Some(suffix) => format!("{name}-any{suffix}"),
         None if listener.hostname.is_empty() => name,
@@ -239,7 +301,7 @@ fn listener_entry(listener: &Listener) -> Value {
             entry["tls"] = json!({ "mode": "Terminate", "certificateRefs": references });
         }
         Protocol::Passthrough => entry["tls"] = json!({ "mode": "Passthrough" }),
-        Protocol::Tcp | Protocol::Udp => {}
+        Protocol::Tcp | Protocol::Udp | Protocol::Http => {}
     }
     entry
 }
@@ -281,7 +343,7 @@ fn routes_of<'a>(service: &Service, listener: &'a Listener) -> Vec<Route<'a>> {
             dialed: is_relative.then_some(listener.port),
             kind: match listener.protocol {
                 Protocol::Udp => Kind::UdpRoute,
-                Protocol::Tcp | Protocol::Terminate(_) if is_default => Kind::TcpRoute,
+                Protocol::Tcp | Protocol::Http | Protocol::Terminate(_) if is_default => Kind::TcpRoute,
                 _ => Kind::TlsRoute,
             },
             hostnames: if is_default { Vec::new() } else { hostnames.to_vec() },

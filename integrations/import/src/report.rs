@@ -40,6 +40,11 @@ impl Problem {
         Problem { line, message }
     }
 
+    /// An ACL or a condition, in a rule of any kind.
+    pub(crate) fn untranslatable(line: usize, what: &str) -> Problem {
+        Problem::new(line, format!("{what} cannot be translated"))
+    }
+
     /// A wildcard bind for IPv6 alone.
     pub(crate) fn ipv6_only(line: usize) -> Problem {
         let message =
@@ -76,17 +81,24 @@ struct Names {
     numbers: BTreeMap<(&'static str, String), usize>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Severity {
+    /// The message is the name of a directive that is dropped without any effect on clients or servers.
+    Skipped,
+    Warning,
+    /// A warning that is given only for its first line.
+    WarningOnce,
+    Error,
+}
+
 pub(crate) struct Report<'a> {
     pub(crate) host: &'a dyn Host,
     /// The name of each file, and its number of lines.
     files: RefCell<Vec<(String, usize)>>,
-    /// Line, whether it is an error, and message.
-    diagnostics: RefCell<BTreeSet<(usize, bool, String)>>,
-    said_once: RefCell<BTreeSet<String>>,
+    /// Line, severity and message, in the order of the calls.
+    diagnostics: RefCell<Vec<(usize, Severity, String)>>,
     left_out: RefCell<Vec<String>>,
     names: RefCell<Names>,
-    /// The first line of each directive that is dropped without any effect on clients or servers.
-    skipped: RefCell<BTreeMap<String, usize>>,
 }
 
 impl<'a> Report<'a> {
@@ -95,10 +107,8 @@ impl<'a> Report<'a> {
             host,
             files: RefCell::default(),
             diagnostics: RefCell::default(),
-            said_once: RefCell::default(),
             left_out: RefCell::default(),
             names: RefCell::default(),
-            skipped: RefCell::default(),
         }
     }
 
@@ -132,22 +142,23 @@ impl<'a> Report<'a> {
     }
 
     pub(crate) fn warn(&self, line: usize, message: impl Into<String>) {
-        self.diagnostics.borrow_mut().insert((line, false, message.into()));
+        self.diagnostics
+            .borrow_mut()
+            .push((line, Severity::Warning, message.into()));
     }
 
     /// [`Report::warn`], unless an earlier call had the same message.
     pub(crate) fn warn_once(&self, line: usize, message: impl Into<String>) {
-        let message = message.into();
-        if self.said_once.borrow_mut().insert(message.clone()) {
-            self.warn(line, message);
-        }
+        self.diagnostics
+            .borrow_mut()
+            .push((line, Severity::WarningOnce, message.into()));
     }
 
     /// Notes a directive that no client or server can notice. One warning lists them all.
     pub(crate) fn skip(&self, line: usize, name: &str) {
-        let mut skipped = self.skipped.borrow_mut();
-        let first = skipped.entry(name.to_owned()).or_insert(line);
-        *first = line.min(*first);
+        self.diagnostics
+            .borrow_mut()
+            .push((line, Severity::Skipped, name.to_owned()));
     }
 
     /// Warns that the nodes resolve hostnames with their own name servers.
@@ -162,7 +173,31 @@ impl<'a> Report<'a> {
     }
 
     pub(crate) fn error(&self, line: usize, message: String) {
-        self.diagnostics.borrow_mut().insert((line, true, message));
+        self.diagnostics.borrow_mut().push((line, Severity::Error, message));
+    }
+
+    /// Fails with the first of several independent problems, and reports the others.
+    pub(crate) fn first_of(&self, problems: impl IntoIterator<Item = Problem>) -> Result<(), Problem> {
+        let mut problems = problems.into_iter();
+        let Some(first) = problems.next() else {
+            return Ok(());
+        };
+        for problem in problems.filter(|problem| problem.line != first.line) {
+            self.error(problem.line, problem.message);
+        }
+        Err(first)
+    }
+
+    /// Runs the translation of a service. If that fails, its warnings are dropped, because they describe an output that does not exist.
+    pub(crate) fn attempt<T>(&self, translate: impl FnOnce() -> Result<T, Problem>) -> Result<T, Problem> {
+        let known = self.diagnostics.borrow().len();
+        let result = translate();
+        if result.is_err() {
+            let mut diagnostics = self.diagnostics.borrow_mut();
+            let own = diagnostics.split_off(known);
+            diagnostics.extend(own.into_iter().filter(|(_, severity, _)| *severity == Severity::Error));
+        }
+        result
     }
 
     pub(crate) fn leave_out(&self, title: &str, problem: &Problem) {
@@ -220,13 +255,29 @@ impl<'a> Report<'a> {
         }
     }
 
-    pub(crate) fn finish(self, objects: Vec<Value>) -> Import {
-        let skipped = self.skipped.take();
-        if let Some(first) = skipped.values().min() {
-            let names = Vec::from_iter(skipped.keys().map(|name| format!("`{name}`"))).join(", ");
-            self.warn(*first, format!("dropped without effect on clients or servers: {names}"));
+    /// The diagnostics and what is left out.
+    pub(crate) fn finish(self) -> Import {
+        let (mut all, mut skipped, mut said_once) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+        let mut first_skipped = usize::MAX;
+        for (line, severity, message) in self.diagnostics.take() {
+            match severity {
+                Severity::Skipped => {
+                    first_skipped = line.min(first_skipped);
+                    skipped.insert(format!("`{message}`"));
+                }
+                Severity::WarningOnce if !said_once.insert(message.clone()) => {}
+                _ => _ = all.insert((line, severity == Severity::Error, message)),
+            }
         }
-        let diagnostics = self.diagnostics.take().into_iter().map(|(line, is_error, message)| {
+        if !skipped.is_empty() {
+            let names = Vec::from_iter(skipped).join(", ");
+            all.insert((
+                first_skipped,
+                false,
+                format!("dropped without effect on clients or servers: {names}"),
+            ));
+        }
+        let diagnostics = all.into_iter().map(|(line, is_error, message)| {
             let (file, line) = self.locate(line);
             Diagnostic {
                 file,
@@ -236,7 +287,6 @@ impl<'a> Report<'a> {
             }
         });
         Import {
-            objects,
             diagnostics: diagnostics.collect(),
             left_out: self.left_out.take(),
             ..Import::default()

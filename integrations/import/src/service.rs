@@ -76,6 +76,8 @@ pub(crate) enum Protocol {
     Tcp,
     Udp,
     Passthrough,
+    /// Plain HTTP, for the listener's hostname.
+    Http,
     /// With the names of its certificates' Secrets.
     Terminate(Vec<String>),
 }

@@ -84,8 +84,8 @@ impl Node {
 
     /// Skips the children in `dropped`, and fails for those in neither list.
     pub(crate) fn check_children(&self, report: &Report<'_>, translated: &str, dropped: &str) -> Result<(), Problem> {
-        let mut children = self.children.iter();
-        children.try_for_each(|child| child.check_name(report, translated, dropped))
+        let children = self.children.iter();
+        report.first_of(children.filter_map(|child| child.check_name(report, translated, dropped).err()))
     }
 
     /// Skips it if its name is in `dropped`, and fails if it is in neither list.

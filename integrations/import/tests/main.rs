@@ -1,7 +1,9 @@
 //! Translations of whole files. `chaos-tests/tests/import/haproxy.rs` compares them with the real HAProxy.
 
 mod haproxy;
+mod messages;
 mod others;
+mod services;
 mod strictness;
 
 use std::io;
@@ -57,7 +59,7 @@ fn import(bytes: &[u8], host: &dyn Host) -> Result<Import, SyntaxError> {
 /// Translates a file, and checks that the model takes every object without a warning.
 fn translate(text: &str) -> Import {
     let import = import(text.as_bytes(), &Files).expect(text);
-    for object in &import.objects {
+    for object in import.objects.iter().chain(&import.manifests) {
         let kind = Kind::all()
             .find(|kind| object["kind"] == kind.info().name)
             .expect("a kind");

@@ -2,7 +2,7 @@
 
 use guideway_resources::object::FieldValidation;
 use guideway_resources::parts::{LABEL, NO_LOOPBACK};
-use guideway_resources::resource::{ExposedService, ExposedServiceSpec};
+use guideway_resources::resource::{ExposedService, ExposedServiceSpec, Gateway};
 use guideway_resources::{Kind, Object};
 use serde_json::{Map, Value, json};
 
@@ -45,6 +45,13 @@ pub fn expand(service: &ExposedService, naming: Naming) -> Result<Expansion, Err
             && let Some(names) = service.metadata.annotations.get(NO_LOOPBACK)
         {
             manifest["metadata"]["annotations"] = json!({ NO_LOOPBACK: names });
+        }
+        if kind == Kind::Gateway
+            && let Some(value) = service.metadata.annotations.get(Gateway::IPV4_ONLY)
+        {
+            let all = Vec::from_iter(listeners.iter().map(|slot| slot.name.as_str())).join(",");
+            manifest["metadata"]["annotations"] =
+                json!({ Gateway::IPV4_ONLY: if value == "true" { &all } else { value } });
         }
         let decoded = Object::decode(kind, manifest.clone(), FieldValidation::Strict).map_err(|causes| {
             let causes = causes

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::manifest::Protocol;
+use crate::patch::PROBE_FIELDS;
 use crate::service::Service;
 use crate::{Error, invalid};
 
@@ -81,10 +82,10 @@ impl Service<'_> {
     /// and may listen on port 80 only for the seconds of the challenge. So the servers are tried even if none passes.
     pub(crate) fn check_of_http_ports(&self, health: &Value) -> Option<Value> {
         let mut own = self.probes_both_ports(health).then(|| health.clone())?;
-        own["active"] = json!({ "type": "TCP" });
-        if let Some(interval) = health["active"].get("interval") {
-            own["active"]["interval"] = interval.clone();
-        }
+        own["active"]
+            .as_object_mut()?
+            .retain(|name, _| !PROBE_FIELDS.contains(&name.as_str()));
+        own["active"]["type"] = json!("TCP");
         if own["panicThreshold"].is_null() {
             own["panicThreshold"] = json!(1);
         }

@@ -33,7 +33,7 @@ pub use self::origin::{cause_in_service, warning_in_service};
 pub use self::patch::{Directives, Setting, patch};
 pub use self::ports::{admit, advice};
 pub use self::service::dns_label;
-pub use self::written::{check_restrictions, fewest_parts};
+pub use self::written::{check_restrictions, fewest_parts, normalize};
 
 /// The field manager of the parts. A node of 0.6.0 keeps only this manager's fields when it updates a service.
 pub const MANAGER: &str = "guideway-expose";

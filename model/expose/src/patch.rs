@@ -10,10 +10,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::{Error, Naming, check, health, invalid, settings};
+use crate::{Error, Naming, check, health, invalid, normalize, settings};
 
 /// The fields of `healthCheck.active` that belong to one type of probe.
-const PROBE_FIELDS: [&str; 9] = ["type", "http", "tcp", "udp", "tls", "dns", "grpc", "role", "secretRef"];
+pub(crate) const PROBE_FIELDS: [&str; 9] = ["type", "http", "tcp", "udp", "tls", "dns", "grpc", "role", "secretRef"];
 
 /// The fields that only a request has in `spec`.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
@@ -73,10 +73,12 @@ struct Update<'a> {
 /// # Errors
 /// A directive is invalid, or the patch changes the transport protocol.
 pub fn patch(name: &str, stored: &ExposedServiceSpec, patch: &Value, naming: Naming) -> Result<Value, Error> {
+    let mut patch = patch.clone();
+    normalize(&mut patch);
     let mut given = match patch {
-        Value::Object(fields) => fields.clone(),
+        Value::Object(fields) => fields,
         Value::Null => Map::new(),
-        other => return Ok(other.clone()),
+        other => return Ok(other),
     };
     let directives = Directives {
         add_endpoints: take(&mut given, "addEndpoints", "a list of strings")?,

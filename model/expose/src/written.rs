@@ -1,9 +1,51 @@
-//! Checks on a service's JSON before it is decoded.
+//! Works on a service's JSON before it is decoded.
 
 use serde_json::Value;
 
 use crate::service::MAX_PORTS;
 use crate::{Error, endpoints, invalid};
+
+const LISTS: [&str; 8] = [
+    "ports",
+    "httpPorts",
+    "endpoints",
+    "standby",
+    "hostnames",
+    "addresses",
+    "allow",
+    "deny",
+];
+
+/// The fields whose values may be written in any case, with those values.
+const WORDS: [(&str, &[&str]); 2] = [
+    ("protocol", &["TCP", "UDP", "TLS"]),
+    ("forwarding", &["Proxy", "Auto", "NAT", "DirectReturn"]),
+];
+
+/// Rewrites the spellings that have only one meaning: one value in place of a list, a port in quotes, a word in another case, and a
+/// hostname with a final dot.
+pub fn normalize(spec: &mut Value) {
+    let Value::Object(fields) = spec else { return };
+    for (field, value) in fields {
+        if let Some((_, words)) = WORDS.iter().find(|(name, _)| name == field)
+            && let Some(word) = words
+                .iter()
+                .find(|word| value.as_str().is_some_and(|text| text.eq_ignore_ascii_case(word)))
+        {
+            *value = Value::from(*word);
+        }
+        if LISTS.contains(&field.as_str()) && (value.is_string() || value.is_number()) {
+            *value = Value::Array(vec![value.take()]);
+        }
+        for item in value.as_array_mut().into_iter().flatten() {
+            match (field.as_str(), item.as_str()) {
+                ("ports" | "httpPorts", Some(text)) if let Ok(port) = text.parse::<u16>() => *item = Value::from(port),
+                ("hostnames", Some(text)) if let Some(name) = text.strip_suffix('.') => *item = Value::from(name),
+                _ => {}
+            }
+        }
+    }
+}
 
 /// Refuses a list of allowed clients or names that is there, but empty. Decoding would take it for no restriction at all, and so a
 /// template or a comment sign could open a service.

@@ -8,6 +8,9 @@ use crate::object::{Object, ObjectKey};
 /// The label of a part; its value is the service's name.
 pub const LABEL: &str = "guideway.dev/expose";
 
+/// The label of the objects that `guideway import` prints; its value is the format. A service of the same name takes their place.
+pub const IMPORT_LABEL: &str = "guideway.dev/import";
+
 /// The annotation of a Backend or Service with the DNS names that must not lead to a loopback address, separated by commas. An
 /// ExposedService has that of its Backend, so that an export keeps it.
 pub const NO_LOOPBACK: &str = "guideway.dev/no-loopback";

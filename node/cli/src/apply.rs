@@ -331,7 +331,7 @@ fn parse(path: &Path, text: &str, manifests: &mut Vec<Manifest>) -> Result<(), A
     // The parser gives up a little beyond the limit of a change.
     let count = text.lines().filter(|line| line.starts_with("---")).count();
     let documents = documents.map_err(|error| match count {
-        0..MAX_OBJECTS => wrong(error.to_string()),
+        0..MAX_OBJECTS => wrong(manifest::explain(&error)),
         _ => ApplyError::TooMany(count + usize::from(!text.starts_with("---"))),
     })?;
     for document in documents {

@@ -8,7 +8,6 @@ use clap::{Args, Subcommand};
 use guideway_import::{Diagnostic, File, Format, Host, Options, SyntaxError};
 use guideway_resources::resource::Authorization;
 use guideway_system::text::terminal;
-use guideway_wire::object_head::ObjectHead;
 
 use super::exit::Failure;
 use super::manifest::{self, YamlError};
@@ -181,22 +180,14 @@ pub(super) fn execute(task: Task) -> Result<(), Failure> {
     };
     let import = guideway_import::import(format, file, &options, &host).map_err(ImportError::Syntax)?;
     let needs_hint = arguments.mode.forwarding.is_none() && import.has_choice_of_mode;
-    if !import.objects.is_empty() {
-        print(&manifest::yaml(&import.objects).map_err(ImportError::Yaml)?)?;
+    if !import.manifests.is_empty() {
+        print(&manifest::compact_yaml(&import.manifests).map_err(ImportError::Yaml)?)?;
     }
     print_notes(&import.diagnostics, needs_hint);
     if !import.left_out.is_empty() {
         return Err(ImportError::LeftOut(import.left_out).into());
     }
-    let mut labels = import
-        .objects
-        .iter()
-        .map(|object| ObjectHead::of(object).metadata.labels);
-    if !labels.any(|labels| {
-        labels
-            .get(guideway_import::LABEL)
-            .is_some_and(|label| label == format.command())
-    }) {
+    if !import.has_own_objects {
         let expected = match format {
             Format::Haproxy => "frontend or listen section with servers",
             Format::Keepalived => "virtual_ipaddress or virtual_server",

@@ -1,5 +1,7 @@
 //! Builds manifests, and prints them as YAML.
 
+mod compact;
+
 use std::sync::Arc;
 
 use guideway_resources::Object;
@@ -8,6 +10,8 @@ use guideway_system::text::terminal;
 use guideway_wire::object_head::ObjectHead;
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
+
+pub(super) use self::compact::compact_yaml;
 
 /// A value could not be written as YAML.
 #[derive(Debug, thiserror::Error)]
@@ -18,6 +22,26 @@ pub(super) struct YamlError(String);
 pub(super) fn yaml(objects: &[Value]) -> Result<String, YamlError> {
     let documents = Vec::from_iter(objects.iter().map(Printable));
     serde_saphyr::to_string_multiple(&documents).map_err(|error| YamlError(error.to_string()))
+}
+
+/// The message for YAML that cannot be read, with the usual cause.
+pub(super) fn explain(error: &serde_saphyr::Error) -> String {
+    let line = error.location().map_or(0, |location| location.line());
+    match error.without_snippet() {
+        serde_saphyr::Error::UnknownAnchor { .. } => {
+            format!("line {line}: a value that begins with * needs quotes, as in \"*.example.com\"")
+        }
+        serde_saphyr::Error::DuplicateMappingKey { key: Some(key), .. } if key == "apiVersion" || key == "kind" => {
+            format!("line {line}: {key} appears twice; put a line with --- between two objects")
+        }
+        serde_saphyr::Error::DuplicateMappingKey { key, .. } => {
+            format!(
+                "line {line}: the field {:?} appears twice; remove one",
+                key.as_deref().unwrap_or_default()
+            )
+        }
+        _ => error.to_string(),
+    }
 }
 
 /// Puts the strings whose characters are escaped on standard output in double quotes, where YAML reads the escapes back.
@@ -87,15 +111,19 @@ mod tests {
             "*.example",
             "::1",
             "a: b # c",
+            "a, [b]",
+            "10.0.0.1:80",
             "two\nlines\n",
             "a\u{202e}b",
             "two\n\u{2066}lines \\u202e\u{2028}\u{9b}\n",
         ];
         let metadata = json!({ "name": "db", "labels": { "a": "true" } });
-        let objects =
-            [json!(strings), json!({"ip": "::1", "passive": {}})].map(|spec| object("v1", "Any", &metadata, &spec));
-        let text = terminal::lines(&yaml(&objects).expect("YAML")).into_owned();
-        let read: Vec<Value> = serde_saphyr::from_multiple(&text).expect(&text);
-        assert_eq!(read, objects, "{text}");
+        let objects = [json!(strings), json!({"ip": "::1", "passive": {}})]
+            .map(|spec| object("v1", "ExposedService", &metadata, &spec));
+        for print in [yaml, compact_yaml] {
+            let text = terminal::lines(&print(&objects).expect("YAML")).into_owned();
+            let read: Vec<Value> = serde_saphyr::from_multiple(&text).expect(&text);
+            assert_eq!(read, objects, "{text}");
+        }
     }
 }

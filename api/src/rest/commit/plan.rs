@@ -5,11 +5,13 @@
 //! | a service | its parts are created, changed and deleted to match |
 //! | a part | its service changes to the one that has exactly the new parts, or the list is refused |
 //! | the deletion of a service | its parts go too, with the policies, Drains and Bans that apply only to them |
+//! | a new service with the name of imported objects | it takes their place, and those that served only them go |
 //! | several objects with a service's label, which amount to one | that service is stored |
 //!
 //! Before the cluster is finalized no service is stored, so only its parts are proposed, and a write to a part is like any other.
 
 mod from_parts;
+mod imports;
 mod leftovers;
 mod to_parts;
 
@@ -52,7 +54,7 @@ pub(crate) enum Role {
     Part(Arc<ExposedService>),
     /// It is the service of a part that the caller writes.
     Service,
-    /// It applied only to a service that is deleted.
+    /// It applied only to a service that is deleted, or is an imported object that a service replaces.
     Leftover,
 }
 
@@ -71,6 +73,8 @@ struct Planner<'a> {
     requested: Vec<Step>,
     /// The place of the last requested write to each object.
     places: BTreeMap<ObjectKey, usize>,
+    /// The imported objects that services replace.
+    imported: BTreeSet<ObjectKey>,
     /// The further steps, by the place of the requested one that they follow.
     derived: BTreeMap<usize, Vec<Step>>,
     derived_count: usize,
@@ -80,10 +84,14 @@ struct Planner<'a> {
 /// Returns all steps in their order, and the warnings about the services among them.
 pub(super) fn complete(
     state: &State,
-    requested: Vec<Step>,
+    mut requested: Vec<Step>,
     is_rollback: bool,
     options: ServiceOptions,
 ) -> Result<(Vec<Step>, Vec<String>), Status> {
+    let imported = match is_rollback {
+        true => BTreeSet::new(),
+        false => imports::delete_replaced(state, &mut requested)?,
+    };
     let groups = groups(state, &requested);
     if groups.is_empty() {
         return Ok((requested, Vec::new()));
@@ -94,6 +102,7 @@ pub(super) fn complete(
         options,
         places: requested.iter().map(Step::key).zip(0..).collect(),
         requested,
+        imported,
         derived: BTreeMap::new(),
         derived_count: 0,
         warnings: Vec::new(),
@@ -103,7 +112,10 @@ pub(super) fn complete(
     }
     let mut steps = Vec::new();
     for (place, step) in planner.requested.into_iter().enumerate() {
-        steps.push(step);
+        // A part has taken such an object over.
+        if step.is_proposed || step.role != Role::Leftover {
+            steps.push(step);
+        }
         steps.extend(planner.derived.remove(&place).unwrap_or_default());
     }
     let mut warnings = planner.warnings;

@@ -129,7 +129,8 @@ async fn respond(
 ) -> Written {
     let warnings = std::mem::take(&mut written.warnings);
     let requested = written.done.iter().find(|done| done.role == Role::Requested);
-    let requested = requested.unwrap_or(&written.done[0]);
+    let first = written.done.iter().find(|done| done.role != Role::Leftover);
+    let requested = requested.or(first).unwrap_or(&written.done[0]);
     let mut object = requested.object.clone();
     let Some(service) = as_service(&requested.object) else {
         return Written {

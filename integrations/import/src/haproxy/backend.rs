@@ -31,13 +31,18 @@ pub(crate) struct Backend<'a> {
 
 impl<'a> Backend<'a> {
     pub(crate) fn translate(context: &Context<'_>, proxy: &Proxy<'a>) -> Result<Backend<'a>, Problem> {
-        untranslated::check(context, proxy)?;
-        let mut servers = server::servers(context, proxy)?;
+        let (servers, rules) = (server::servers(context, proxy), Rules::parse(context, proxy));
+        let mut problems = Vec::from_iter(untranslated::check(context, proxy).err());
+        problems.extend(rules.as_ref().err().cloned());
+        let mut servers = servers.unwrap_or_else(|problem| {
+            problems.push(problem);
+            Vec::new()
+        });
         if proxy.is_disabled() {
             servers.clear();
         }
         let mut backend = Backend {
-            rules: Rules::parse(context, proxy)?,
+            rules: rules.unwrap_or_default(),
             selectors: Vec::new(),
             translated: service::Backend {
                 line: proxy.section.line,
@@ -50,14 +55,19 @@ impl<'a> Backend<'a> {
             server_timeout: Time::of(proxy, "timeout server")?,
             tunnel_timeout: Time::of(proxy, "timeout tunnel")?,
         };
-        backend.transport(context)?;
-        check::apply(context, proxy, &backend.servers, &mut backend.translated)?;
+        problems.extend(backend.transport(context).err());
+        problems.extend(check::apply(context, proxy, &backend.servers, &mut backend.translated).err());
         backend.standby(proxy);
-        backend.balance(proxy)?;
-        backend.stick(context, proxy)?;
-        backend.use_server(context, proxy)?;
-        backend.limit(context, proxy)?;
-        let attempts = backend.retries(proxy)?;
+        problems.extend(backend.balance(context, proxy).err());
+        problems.extend(backend.stick(context, proxy).err());
+        // Without its servers, each such rule would be a problem of its own.
+        if problems.is_empty() || !backend.servers.is_empty() {
+            problems.extend(backend.use_server(context, proxy).err());
+        }
+        problems.extend(backend.limit(context, proxy).err());
+        let attempts = backend.retries(proxy);
+        context.first_of(problems.into_iter().chain(attempts.clone().err()))?;
+        let attempts = attempts?;
         let policy = &mut backend.translated.policy;
         let timeout = Time::of(proxy, "timeout connect")?.map(|Time { line, ms }| {
             let ms = ms.saturating_mul(attempts).min(ms.max(HOUR_MS));
@@ -113,8 +123,20 @@ impl<'a> Backend<'a> {
         }
     }
 
-    fn balance(&mut self, proxy: &Proxy<'a>) -> Result<(), Problem> {
+    fn balance(&mut self, context: &Context<'_>, proxy: &Proxy<'a>) -> Result<(), Problem> {
         let balance = proxy.last("balance");
+        if balance.is_none() && self.servers.iter().filter(|server| !server.endpoint.is_backup).count() > 1 {
+            let message = "without `balance`, this assumes `roundrobin`, the default up to HAProxy 3.2; add `balance random` for a later version";
+            context.warn_once(proxy.section.line, message);
+        }
+        // A hash always keeps a client on its server.
+        if let Some(affinity) = proxy
+            .last("hash-preserve-affinity")
+            .filter(|found| found.value() != "always")
+            && proxy.mode() == "http"
+        {
+            return Err(Problem::unsupported(affinity.line, "this `hash-preserve-affinity`"));
+        }
         let (line, args) = balance
             .as_ref()
             .map_or((0, &[][..]), |balance| (balance.line, &balance.args[..]));

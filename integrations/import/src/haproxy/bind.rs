@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 
 use crate::haproxy::Context;
+use crate::haproxy::condition::NameSource;
 use crate::haproxy::config::Proxy;
 use crate::haproxy::options::{Options, Vocabulary};
 use crate::haproxy::tls::Termination;
@@ -14,8 +15,8 @@ const OPTIONS: Vocabulary = Vocabulary {
     keyword: "bind",
     flags: "accept-proxy ssl v4v6 v6only",
     values: "alpn ca-file crl-file crt crt-list maxconn verify",
-    dropped_flags: "allow-0rtt defer-accept no-alpn no-ca-names no-tls-tickets tfo transparent",
-    dropped_values: "backlog gid group id mode name nice npn process shards thread tls-ticket-keys uid user",
+    dropped_flags: "allow-0rtt defer-accept no-alpn no-ca-names no-strict-sni no-tls-tickets tls-tickets tfo transparent",
+    dropped_values: "backlog gid group guid-prefix id idle-ping ktls label mode name nice npn process shards tcp-ss thread tls-ticket-keys uid user",
 };
 
 /// One address of a `bind` line.
@@ -30,6 +31,7 @@ pub(crate) struct Bind {
     pub(crate) accepts_proxy: bool,
     pub(crate) max_connections: Option<u32>,
     pub(crate) tls: Option<Termination>,
+    pub(crate) name_source: NameSource,
 }
 
 /// The binds of a frontend. Those for all IPv4 and all IPv6 addresses of one port become one.
@@ -57,6 +59,11 @@ pub(crate) fn binds(context: &Context<'_>, proxy: &Proxy<'_>) -> Result<Vec<Bind
                 accepts_proxy: options.is_on("accept-proxy"),
                 max_connections: options.number("maxconn")?.filter(|limit| *limit > 0),
                 tls: tls.clone(),
+                name_source: match (&tls, proxy.mode()) {
+                    (Some(_), _) => NameSource::Handshake,
+                    (None, "http") => NameSource::Host,
+                    (None, _) => NameSource::ClientHello,
+                },
             };
             add(&mut binds, bind)?;
         }

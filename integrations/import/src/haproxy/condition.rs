@@ -5,23 +5,52 @@ use std::ops::RangeInclusive;
 
 use ipnet::IpNet;
 
-use crate::acl;
 use crate::haproxy::Context;
 use crate::haproxy::config::{Proxy, is_one_of};
 use crate::haproxy::units;
 use crate::report::Problem;
+use crate::{acl, hostname_regex};
 
 /// An equivalence class of clients, on which every condition has one value.
 #[derive(Clone, Copy)]
 pub(crate) struct Client<'a> {
     pub(crate) source: IpNet,
     pub(crate) port: u16,
-    /// Whether HAProxy terminates its TLS.
-    pub(crate) is_terminated: bool,
-    /// Its SNI: a name, a wildcard, or empty for any other. `None` without a ClientHello.
+    pub(crate) name_source: NameSource,
+    /// Its SNI or `Host`: a name, a wildcard, or empty for any other. `None` without a ClientHello.
     pub(crate) hello: Option<&'a str>,
     /// The backends that have no server up.
     pub(crate) down: &'a [&'a str],
+}
+
+/// Where HAProxy reads the name of a bind's clients.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NameSource {
+    ClientHello,
+    /// The handshake, if HAProxy terminates TLS.
+    Handshake,
+    /// The request, in mode http without TLS.
+    Host,
+}
+
+impl NameSource {
+    /// The source of a sample fetch with its converters, and the match method that its name implies.
+    pub(crate) fn of_fetch(fetch: &str) -> Option<(NameSource, &'static str)> {
+        let fetch = fetch.to_ascii_lowercase();
+        let fetch = [",lower", ",host_only", ",field(1,:)", ",field(1,':')", ",word(1,:)"]
+            .iter()
+            .fold(fetch, |fetch, converter| fetch.replace(converter, ""));
+        Some(match fetch.as_str() {
+            "req.ssl_sni" | "req_ssl_sni" => (NameSource::ClientHello, "str"),
+            "ssl_fc_sni" => (NameSource::Handshake, "str"),
+            "ssl_fc_sni_end" => (NameSource::Handshake, "end"),
+            "ssl_fc_sni_reg" => (NameSource::Handshake, "reg"),
+            "hdr(host)" | "req.hdr(host)" | "req.fhdr(host)" => (NameSource::Host, "str"),
+            "hdr_end(host)" => (NameSource::Host, "end"),
+            "hdr_reg(host)" => (NameSource::Host, "reg"),
+            _ => return None,
+        })
+    }
 }
 
 /// `if` or `unless`, with a disjunction of conjunctions.
@@ -41,6 +70,8 @@ pub(crate) enum Matcher {
     Source(BTreeSet<IpNet>),
     Port(Vec<RangeInclusive<u16>>),
     ClientHello,
+    /// `ssl_fc`.
+    Terminated,
     /// `nbsrv` of a backend is at least a number, or is not.
     Available {
         backend: String,
@@ -49,8 +80,9 @@ pub(crate) enum Matcher {
     },
     /// `srv_is_up`, with its argument.
     ServerUp(String),
+    /// The SNI or the `Host` is one of these names, or ends with one.
     Sni {
-        is_terminated: bool,
+        source: NameSource,
         is_suffix: bool,
         names: BTreeSet<String>,
     },
@@ -74,7 +106,7 @@ impl Condition {
             ["if", _, ..] => (false, &words[1..]),
             ["unless", _, ..] => (true, &words[1..]),
             _ => {
-                return Err(Problem::access(
+                return Err(Problem::untranslatable(
                     line,
                     "a rule without a condition after `if` or `unless`",
                 ));
@@ -94,7 +126,7 @@ impl Condition {
                 }
                 "{" if words.clone().any(|word| word == "}") => {
                     let inner: Vec<&str> = words.by_ref().take_while(|word| *word != "}").collect();
-                    vec![Matcher::parse(context, line, &inner)?]
+                    Matcher::parse(context, line, &inner)?
                 }
                 _ => named(context, proxy, line, name)?,
             };
@@ -130,7 +162,7 @@ impl Condition {
             .matchers()
             .any(|matcher| matches!(matcher, Matcher::Counter { .. }))
         {
-            return Err(Problem::access(line, "this use of a stick-table counter"));
+            return Err(Problem::untranslatable(line, "this use of a stick-table counter"));
         }
         Ok(self)
     }
@@ -139,37 +171,91 @@ impl Condition {
 fn named(context: &Context<'_>, proxy: &Proxy<'_>, line: usize, name: &str) -> Result<Vec<Matcher>, Problem> {
     let lines = proxy.all(&format!("acl {name}"));
     if !lines.is_empty() {
-        return lines
-            .iter()
-            .map(|acl| Matcher::parse(context, acl.line, &acl.args))
-            .collect();
+        let each = lines.iter().map(|acl| Matcher::parse(context, acl.line, &acl.args));
+        return Ok(each.collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect());
     }
     let predefined: &[&str] = match name {
         "TRUE" => &["always_true"],
         "FALSE" => &["always_false"],
         "LOCALHOST" => &["src", "127.0.0.0/8", "::1"],
         _ => {
-            return Err(Problem::access(
+            return Err(Problem::untranslatable(
                 line,
                 &format!("the ACL `{name}`, which this section does not define,"),
             ));
         }
     };
-    Ok(vec![Matcher::parse(context, line, predefined)?])
+    Matcher::parse(context, line, predefined)
 }
 
 impl Matcher {
-    fn parse(context: &Context<'_>, line: usize, words: &[&str]) -> Result<Matcher, Problem> {
+    /// One line of an ACL, which matches if one of the results does.
+    fn parse(context: &Context<'_>, line: usize, words: &[&str]) -> Result<Vec<Matcher>, Problem> {
         let fetch = words.first().copied().unwrap_or_default();
         let (method, patterns) = patterns(context, line, words.get(1..).unwrap_or_default())?;
         let patterns: Vec<&str> = patterns.iter().map(String::as_str).collect();
-        let unknown = |pattern: &str| Problem::access(line, &format!("the pattern {pattern:?} of `{fetch}`"));
-        match (fetch.trim_end_matches(",lower"), method.as_str(), &patterns[..]) {
+        match NameSource::of_fetch(fetch) {
+            Some((source, implied)) => {
+                let method = if method.is_empty() { implied } else { &method };
+                Matcher::names(line, (fetch, source), method, &patterns)
+            }
+            None => Ok(vec![Matcher::other(context, line, fetch, &method, &patterns)?]),
+        }
+    }
+
+    fn names(
+        line: usize,
+        (fetch, source): (&str, NameSource),
+        method: &str,
+        patterns: &[&str],
+    ) -> Result<Vec<Matcher>, Problem> {
+        let (mut exact, mut suffixes) = (BTreeSet::new(), BTreeSet::new());
+        for &pattern in patterns {
+            let unknown = || unknown_pattern(line, fetch, pattern);
+            let text = pattern.to_ascii_lowercase();
+            // Guideway ignores the port in a `Host`.
+            let name = match text.rsplit_once(':') {
+                Some((name, port)) if source == NameSource::Host && port.parse::<u16>().is_ok() => name,
+                _ => &text,
+            };
+            match method {
+                "str" if is_hostname(name) => _ = exact.insert(name.to_owned()),
+                "end" if is_hostname(name) => _ = suffixes.insert(name.to_owned()),
+                "reg" => {
+                    for name in hostname_regex::names(&text).ok_or_else(unknown)? {
+                        match name.strip_prefix('*') {
+                            Some(suffix) => suffixes.insert(suffix.to_owned()),
+                            None => exact.insert(name),
+                        };
+                    }
+                }
+                "str" | "end" => return Err(unknown()),
+                _ => return Err(Problem::untranslatable(line, &format!("`{fetch} -m {method}`"))),
+            }
+        }
+        let matchers = [(false, exact), (true, suffixes)].map(|(is_suffix, names)| Matcher::Sni {
+            source,
+            is_suffix,
+            names,
+        });
+        Ok(matchers.into())
+    }
+
+    fn other(
+        context: &Context<'_>,
+        line: usize,
+        fetch: &str,
+        method: &str,
+        patterns: &[&str],
+    ) -> Result<Matcher, Problem> {
+        let unknown = |pattern: &str| unknown_pattern(line, fetch, pattern);
+        match (fetch.trim_end_matches(",lower"), method, patterns) {
+            ("ssl_fc", "" | "bool", []) => Ok(Matcher::Terminated),
             ("always_true", "", []) => Ok(Matcher::Constant(true)),
             ("always_false", "", []) => Ok(Matcher::Constant(false)),
             ("src", "" | "ip", _) => {
                 let mut networks = BTreeSet::new();
-                for &pattern in &patterns {
+                for &pattern in patterns {
                     networks.extend(acl::parse(pattern).ok_or_else(|| unknown(pattern))?);
                 }
                 Ok(Matcher::Source(networks))
@@ -191,23 +277,12 @@ impl Matcher {
             (name, "" | "bool", []) if name.starts_with("srv_is_up(") => {
                 Ok(Matcher::server_up(context, argument(name)))
             }
-            (name @ ("req.ssl_sni" | "req_ssl_sni" | "ssl_fc_sni" | "ssl_fc_sni_end"), "" | "str" | "end", _) => {
-                if let Some(&pattern) = patterns.iter().find(|pattern| !is_hostname(pattern)) {
-                    return Err(unknown(pattern));
-                }
-                let is_suffix = method == "end" || (name == "ssl_fc_sni_end" && method.is_empty());
-                Ok(Matcher::Sni {
-                    is_terminated: name.starts_with("ssl_fc"),
-                    is_suffix,
-                    names: patterns.iter().map(|name| name.to_ascii_lowercase()).collect(),
-                })
-            }
             (name, "" | "int", [operator @ ("gt" | "ge"), value]) if is_counter(name) => Ok(Matcher::Counter {
                 is_rate: name.contains("rate"),
                 above: units::number(line, value)?.saturating_sub(u32::from(*operator == "ge")),
             }),
-            (_, "", _) => Err(Problem::access(line, &format!("this test of `{fetch}`"))),
-            _ => Err(Problem::access(line, &format!("`{fetch} -m {method}`"))),
+            (_, "", _) => Err(Problem::untranslatable(line, &format!("this test of `{fetch}`"))),
+            _ => Err(Problem::untranslatable(line, &format!("`{fetch} -m {method}`"))),
         }
     }
 
@@ -252,13 +327,14 @@ impl Matcher {
             Matcher::Constant(value) => *value,
             Matcher::Source(networks) => acl::supernets(client.source).any(|network| networks.contains(&network)),
             Matcher::Port(ranges) => ranges.iter().any(|range| range.contains(&client.port)),
-            Matcher::ClientHello => client.hello.is_some() && !client.is_terminated,
+            Matcher::ClientHello => client.hello.is_some() && client.name_source == NameSource::ClientHello,
+            Matcher::Terminated => client.name_source == NameSource::Handshake,
             Matcher::Sni {
-                is_terminated,
+                source,
                 is_suffix,
                 names,
             } => match client.hello {
-                Some(_) if *is_terminated != client.is_terminated => false,
+                Some(_) if *source != client.name_source => false,
                 Some(sni) if *is_suffix => names.iter().any(|suffix| sni.ends_with(suffix.as_str())),
                 Some(sni) => names.contains(sni),
                 None => false,
@@ -267,6 +343,10 @@ impl Matcher {
             Matcher::Counter { .. } | Matcher::ServerUp(_) => false,
         }
     }
+}
+
+fn unknown_pattern(line: usize, fetch: &str, pattern: &str) -> Problem {
+    Problem::untranslatable(line, &format!("the pattern {pattern:?} of `{fetch}`"))
 }
 
 pub(crate) fn is_hostname(text: &str) -> bool {
@@ -300,7 +380,7 @@ fn patterns(context: &Context<'_>, line: usize, mut words: &[&str]) -> Result<(S
                 2
             }
             ["-f", path, ..] => {
-                let unreadable = |error: String| Problem::access(line, &format!("the ACL ({error})"));
+                let unreadable = |error: String| Problem::untranslatable(line, &format!("the ACL ({error})"));
                 let text = context.read(path).map_err(unreadable)?;
                 let entries = text
                     .lines()
@@ -310,7 +390,7 @@ fn patterns(context: &Context<'_>, line: usize, mut words: &[&str]) -> Result<(S
                 2
             }
             [flag, ..] if flag.starts_with('-') => {
-                return Err(Problem::access(line, &format!("the ACL flag `{flag}`")));
+                return Err(Problem::untranslatable(line, &format!("the ACL flag `{flag}`")));
             }
             _ => break,
         };

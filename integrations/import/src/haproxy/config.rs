@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::Host;
+use crate::haproxy::environment::Environment;
 use crate::haproxy::syntax;
 pub(crate) use crate::report::is_one_of;
 use crate::report::{Problem, Source};
 
-const SECTIONS: &str = "global defaults frontend backend listen acme cache crt-store fcgi-app http-errors log-forward \
+const SECTIONS: &str = "global defaults frontend backend listen acme cache crt-store fcgi-app healthcheck http-errors http-hardening log-forward \
                         log-profile mailers peers program resolvers ring traces userlist";
 
 #[derive(Default)]
@@ -56,17 +57,13 @@ pub(crate) struct Statement<'a> {
 impl Config {
     pub(crate) fn parse(source: &Source, host: &dyn Host) -> Result<Config, Problem> {
         let mut config = Config::default();
-        let mut variables: BTreeMap<String, String> = BTreeMap::new();
+        let mut environment = Environment::default();
         for (line, text) in source.lines() {
             let error = |message: String| Problem::new(line, message);
-            let variable = |name: &str| variables.get(name).cloned().or_else(|| host.variable(name));
+            let variable = |name: &str| environment.get(name, host);
             let mut words = syntax::words(text, &variable).map_err(error)?;
             syntax::expand_address(&mut words, &variable).map_err(error)?;
-            if let [keyword, name, value] = words.as_slice()
-                && (keyword == "setenv" || (keyword == "presetenv" && variable(name).is_none()))
-            {
-                variables.insert(name.clone(), value.clone());
-            }
+            environment.apply(&words, host);
             config.push(line, &words).map_err(error)?;
         }
         Ok(config)

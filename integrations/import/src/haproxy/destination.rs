@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use guideway_resources::resource::StandbyMode;
 
 use crate::haproxy::backend::Backend;
+use crate::haproxy::redirect::REDIRECT;
 use crate::haproxy::units::Time;
 use crate::haproxy::{Context, single_writer};
 use crate::report::Problem;
@@ -18,6 +19,10 @@ pub(crate) type Choice<'a> = (&'a str, Option<&'a str>);
 pub(crate) struct Destination<'a>(pub(crate) Vec<Choice<'a>>);
 
 impl Destination<'_> {
+    pub(crate) fn is_redirect(&self) -> bool {
+        self.0.iter().any(|(backend, _)| *backend == REDIRECT)
+    }
+
     pub(crate) fn key(&self) -> String {
         let names = self
             .0

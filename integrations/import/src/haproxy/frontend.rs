@@ -9,7 +9,7 @@ use crate::Format;
 use crate::acl::Acl;
 use crate::haproxy::backend::{Backend, keepalive};
 use crate::haproxy::bind::{self, Bind};
-use crate::haproxy::condition::{Client, Matcher};
+use crate::haproxy::condition::{Client, Matcher, NameSource};
 use crate::haproxy::config::Proxy;
 use crate::haproxy::routing::{Router, Table};
 use crate::haproxy::rules::{Rules, admits};
@@ -24,10 +24,8 @@ pub(crate) fn translate<'a>(
     proxy: &Proxy<'a>,
     imported: &mut BTreeSet<usize>,
 ) -> Result<Service, Problem> {
-    untranslated::check(context, proxy)?;
     let section = proxy.section;
-    let binds = bind::binds(context, proxy)?;
-    let mut router = router(context, proxy)?;
+    let (binds, mut router) = parse(context, proxy)?;
     let mut lines: Vec<usize> = router
         .backends
         .values()
@@ -42,12 +40,16 @@ pub(crate) fn translate<'a>(
         for ports in service::port_ranges(bind.line, bind.ports.clone(), is_uniform(&router, bind))? {
             let port = *ports.start();
             let mut table = router.table(bind, port)?;
-            let is_passthrough = bind.tls.is_none() && needs_hello(&table);
+            let is_passthrough = bind.name_source == NameSource::ClientHello && needs_hello(&table);
             let plaintext = table.without_tls.as_ref();
             if let Some(target) = plaintext.filter(|target| table.by_name.get("") != Some(target)) {
                 table.by_name.insert(PLAINTEXT_HOSTNAME.to_owned(), target.clone());
             }
-            for target in table.by_name.values() {
+            for target in table
+                .by_name
+                .values()
+                .filter(|target| !target.destination.is_redirect())
+            {
                 if let Entry::Vacant(entry) = backends.entry(target.destination.key()) {
                     entry.insert(target.destination.backend(context, &router.backends, client_timeout)?);
                 }
@@ -73,7 +75,7 @@ pub(crate) fn translate<'a>(
                     format!("port {port} is not translated: no client reaches a server through it"),
                 );
             }
-            listeners.extend(split_by_acl(&template, &table));
+            listeners.extend(listeners_of(context, bind, &template, &table)?);
         }
     }
     if listeners.is_empty() {
@@ -92,6 +94,15 @@ pub(crate) fn translate<'a>(
     })
 }
 
+/// Reports every obstacle of the section and of its backends.
+fn parse<'a>(context: &Context<'a>, proxy: &Proxy<'a>) -> Result<(Vec<Bind>, Router<'a>), Problem> {
+    let checked = untranslated::check(context, proxy);
+    let (binds, router) = (bind::binds(context, proxy), router(context, proxy));
+    let problems = [checked.as_ref().err(), binds.as_ref().err(), router.as_ref().err()];
+    context.first_of(problems.into_iter().flatten().cloned())?;
+    Ok((binds?, router?))
+}
+
 fn set_client_fin_timeout(
     context: &Context<'_>,
     proxy: &Proxy<'_>,
@@ -106,45 +117,72 @@ fn set_client_fin_timeout(
 }
 
 fn router<'a>(context: &Context<'a>, proxy: &Proxy<'a>) -> Result<Router<'a>, Problem> {
-    let (config, section) = (context.config, proxy.section);
-    let rules = Rules::parse(context, proxy)?;
-    let switches = switch::switches(context, proxy)?;
-    let mut backends = BTreeMap::new();
-    for (line, name) in switches
-        .iter()
-        .filter_map(|switch| Some((switch.line, switch.backend?)))
-    {
-        let Entry::Vacant(entry) = backends.entry(name) else {
-            continue;
-        };
-        let found = config.named("backend listen", name);
-        let [found] = &found[..] else {
-            return Err(Problem::new(
-                line,
-                format!("{} backends are named {name:?}; expected one", found.len()),
-            ));
-        };
-        if proxy.mode() == "http" && found.mode() != "http" {
-            return Err(Problem::new(
-                line,
-                format!("{} is not in mode http, as its frontend is", found.section),
-            ));
+    let (rules, switches) = (Rules::parse(context, proxy), switch::switches(context, proxy));
+    let mut problems = Vec::from_iter(
+        [rules.as_ref().err(), switches.as_ref().err()]
+            .into_iter()
+            .flatten()
+            .cloned(),
+    );
+    let named = match &switches {
+        Ok(switches) => Vec::from_iter(
+            switches
+                .iter()
+                .filter_map(|switch| Some((switch.line, switch.backend?))),
+        ),
+        // The backends may have problems of their own.
+        Err(_) => {
+            let rules = [proxy.all("use_backend"), proxy.all("default_backend")]
+                .into_iter()
+                .flatten();
+            Vec::from_iter(
+                rules
+                    .map(|rule| (rule.line, rule.value()))
+                    .filter(|(_, name)| !name.contains('%')),
+            )
         }
-        let backend = Backend::translate(context, found)?;
-        if let Some(line) = backend
-            .rules
-            .limit_line
-            .filter(|_| backend.translated.line != section.line)
-        {
-            return Err(Problem::access(line, "a limit per client in a backend"));
+    };
+    let (mut backends, mut seen) = (BTreeMap::new(), BTreeSet::new());
+    for (line, name) in named.into_iter().filter(|(_, name)| seen.insert(*name)) {
+        match backend(context, proxy, line, name) {
+            Ok(backend) => _ = backends.insert(name, backend),
+            Err(problem) => problems.push(problem),
         }
-        entry.insert(backend);
     }
+    context.first_of(problems)?;
     Ok(Router {
-        rules,
-        switches,
+        line: proxy.section.line,
+        rules: rules?,
+        switches: switches?,
         backends,
     })
+}
+
+/// The backend that a frontend names on a line.
+fn backend<'a>(context: &Context<'a>, proxy: &Proxy<'a>, line: usize, name: &str) -> Result<Backend<'a>, Problem> {
+    let (config, section) = (context.config, proxy.section);
+    let found = config.named("backend listen", name);
+    let [found] = &found[..] else {
+        return Err(Problem::new(
+            line,
+            format!("{} backends are named {name:?}; expected one", found.len()),
+        ));
+    };
+    if proxy.mode() == "http" && found.mode() != "http" {
+        return Err(Problem::new(
+            line,
+            format!("{} is not in mode http, as its frontend is", found.section),
+        ));
+    }
+    let backend = Backend::translate(context, found)?;
+    if let Some(line) = backend
+        .rules
+        .limit_line
+        .filter(|_| backend.translated.line != section.line)
+    {
+        return Err(Problem::access(line, "a limit per client in a backend"));
+    }
+    Ok(backend)
 }
 
 /// Whether all ports of a range behave alike, and each maps to the same server port.
@@ -186,6 +224,52 @@ fn passthrough(
         policy.timeout.tls.handshake_timeout = Some(delay.within(context, 1..=HOUR_MS));
     }
     Ok(())
+}
+
+/// The listeners of one port. A `Host` or a redirect takes one of its own.
+fn listeners_of(
+    context: &Context<'_>,
+    bind: &Bind,
+    template: &Listener,
+    table: &Table<'_>,
+) -> Result<Vec<Listener>, Problem> {
+    if bind.name_source != NameSource::Host {
+        return match table.by_name.values().any(|target| target.destination.is_redirect()) {
+            true => Err(Problem::new(
+                bind.line,
+                "this port has TLS, and redirects to HTTPS; add `if !{ ssl_fc }` to the redirect",
+            )),
+            false => Ok(split_by_acl(template, table)),
+        };
+    }
+    let has_names = table.by_name.keys().any(|name| !name.is_empty());
+    let limits = &template.policy.connection;
+    if has_names && (limits.connection_limit != Default::default() || limits.rate_limit != Default::default()) {
+        return Err(Problem::new(
+            bind.line,
+            "this port has rules on `Host` and a limit per client, which each site would count by itself; remove the limit",
+        ));
+    }
+    if has_names {
+        context.warn(
+            bind.line,
+            "the `Host` of a connection's first request decides where all of its requests go",
+        );
+    }
+    let listeners = table.by_name.iter().map(|(name, target)| {
+        let (mut listener, is_redirect) = (template.clone(), target.destination.is_redirect());
+        listener.hostname.clone_from(name);
+        listener.policy.authorization = target.acl.authorization();
+        if has_names && !(is_redirect && name.is_empty()) {
+            listener.protocol = Protocol::Http;
+        }
+        match is_redirect {
+            true => listener.policy.redirect_to_https = Some(true),
+            false => _ = listener.routes.insert(String::new(), target.destination.key()),
+        }
+        listener
+    });
+    Ok(listeners.collect())
 }
 
 /// An ACL belongs to a listener, so hostnames with different ACLs get one each.
@@ -245,7 +329,7 @@ fn proxy_protocol(
         let peer = Client {
             source,
             port,
-            is_terminated: false,
+            name_source: NameSource::ClientHello,
             hello: None,
             down: &[],
         };

@@ -1,8 +1,8 @@
-//! Sections in HTTP mode. One that only balances and checks is carried over as TCP.
+//! Sections in HTTP mode. One that only balances, checks, routes by `Host` and redirects to HTTPS is carried over.
 
-use crate::haproxy::Context;
 use crate::haproxy::config::{Config, Directive, Proxy, is_one_of};
 use crate::haproxy::keywords::{self, Effect};
+use crate::haproxy::{Context, redirect};
 use crate::report::Problem;
 
 /// Whether a frontend only serves HAProxy's own statistics, metrics or health.
@@ -34,8 +34,8 @@ pub(super) fn is_status_page(config: &Config, proxy: &Proxy<'_>) -> bool {
     sections.iter().any(has_page) && !sections.iter().any(serves)
 }
 
-/// Fails if the section needs to read HTTP.
-pub(super) fn check(context: &Context<'_>, proxy: &Proxy<'_>) -> Result<(), Problem> {
+/// The directives that need more HTTP than the `Host` of a connection's first request.
+pub(super) fn problems(context: &Context<'_>, proxy: &Proxy<'_>) -> Vec<Problem> {
     let needs_http = |directive: &&&Directive| {
         let argument = directive.words.get(1).map_or("", String::as_str);
         match directive.words[0].as_str() {
@@ -47,26 +47,28 @@ pub(super) fn check(context: &Context<'_>, proxy: &Proxy<'_>) -> Result<(), Prob
                 .iter()
                 .any(|word| word.split(',').any(|protocol| protocol == "h2")),
             "option" => keywords::effect(directive) == Effect::Http && proxy.option(argument).is_some(),
-            _ => keywords::effect(directive) == Effect::Http,
+            _ => keywords::effect(directive) == Effect::Http && redirect::parse(directive).is_none(),
         }
     };
-    if let Some(directive) = proxy.directives.iter().find(needs_http) {
-        let redirects_to_https = (directive.words.windows(2)).any(|words| words == ["scheme", "https"]);
-        let remedy = if redirects_to_https {
-            "if it only redirects to HTTPS, replace it with `guideway expose http --address IP --port 80 --redirect-to-https`"
-        } else {
-            "keep an HTTP proxy for it behind Guideway"
+    let problem = |directive: &&Directive| {
+        let name = keywords::name(directive);
+        let remedy = match name.as_str() {
+            "option forwardfor" | "option forwarded" => {
+                "let the servers read the client's address from the PROXY protocol, and use `send-proxy-v2`"
+            }
+            _ => "keep an HTTP proxy for it behind Guideway",
         };
         let message = format!(
-            "this `{}` of {} needs HTTP, and Guideway balances only connections; {remedy}",
-            keywords::name(directive),
+            "this `{name}` of {} needs HTTP, and Guideway balances only connections; {remedy}",
             proxy.section
         );
-        return Err(Problem::new(directive.line, message));
-    }
+        Problem::new(directive.line, message)
+    };
     if proxy.has("server server-template") {
         let message = "is carried over as TCP: connections are balanced instead of requests, without HAProxy's error and statistics pages";
         context.warn(proxy.section.line, format!("{} {message}", proxy.section));
+    } else if let Some(page) = proxy.last("stats") {
+        context.warn(page.line, "the statistics page is not carried over");
     }
-    Ok(())
+    proxy.directives.iter().filter(needs_http).map(problem).collect()
 }

@@ -21,14 +21,14 @@ const LISTS: [(&str, [&str; 4]); 4] = [
         "",
         [
             "acl backlog balance bind bind-process capture clitcpka-cnt clitcpka-idle clitcpka-intvl declare default-server \
-             default_backend description disabled email-alert enabled error-log-format external-check fullconn guid hash-type \
+             default_backend description disabled email-alert enabled error-log-format external-check fullconn guid hash-preserve-affinity hash-type \
              http-check id load-server-state-from-file log log-format log-format-sd log-steps log-tag maxconn mode rate-limit \
              retries server server-state-file-name server-template srvtcpka-cnt srvtcpka-idle srvtcpka-intvl stick stick-table \
              tcp-check unique-id-format use-server use_backend",
             "errorfile errorfiles errorloc errorloc302 errorloc303 http-error http-reuse max-keep-alive-queue retry-on stats",
-            "compression cookie http-after-response http-request http-response http-send-name-header monitor monitor-uri redirect \
+            "compression cookie decompression http-after-response http-request http-response http-send-name-header monitor monitor-uri redirect \
              unique-id-header",
-            "dispatch filter force-persist grace hash-balance-factor ignore-persist max-session-srv-conns persist source \
+            "be-unpublished dispatch filter filter-config filter-disable filter-enable filter-sequence force-be-switch force-persist grace hash-balance-factor ignore-persist max-session-srv-conns persist quic-initial source \
              tcp-response transparent use-fcgi-app",
         ],
     ),
@@ -38,11 +38,13 @@ const LISTS: [(&str, [&str; 4]); 4] = [
             "allbackups clitcpka contstats dontlog-normal dontlognull external-check httpchk httplog httpslog ldap-check \
              log-health-checks log-separate-errors logasap mysql-check pgsql-check redis-check redispatch smtpchk socket-stats \
              splice-auto splice-request splice-response spop-check srvtcpka ssl-hello-chk tcp-check tcp-smart-accept \
-             tcp-smart-connect tcpka tcplog",
-            "abortonclose accept-invalid-http-request accept-invalid-http-response disable-h2-upgrade forceclose \
+             tcp-smart-connect tcpka tcplog use-small-buffers",
+            "abortonclose accept-invalid-http-request accept-invalid-http-response accept-unsafe-violations-in-http-request \
+             accept-unsafe-violations-in-http-response disable-h2-upgrade forceclose \
              http-buffer-request http-ignore-probes http-keep-alive http-no-delay http-pretend-keepalive http-server-close \
              http-tunnel http-use-htx httpclose idle-close-on-response prefer-last-server",
-            "checkcache forwarded forwardfor h1-case-adjust-bogus-client h1-case-adjust-bogus-server http-restrict-req-hdr-names \
+            "checkcache forwarded forwardfor h1-case-adjust-bogus-client h1-case-adjust-bogus-server \
+             http-drop-request-trailers http-drop-response-trailers http-restrict-req-hdr-names \
              http-use-proxy-header originalto",
             "independent-streams nolinger persist transparent",
         ],
@@ -70,8 +72,16 @@ const GLOBAL: &str = "anonkey busy-polling ca-base chroot close-spread-time clus
                       thread-groups uid ulimit-n unix-bind user zero-warning \
                       cpu-affinity cpu-policy cpu-set force-cfg-parser-pause max-threads-per-group maxconnrate maxsessrate \
                       no-memory-trimming no-quic noevports noktls prealloc-fd setcap shm-stats-file shm-stats-file-max-objects \
-                      ssl-propquery ssl-provider ssl-provider-path stats-file warn-blocked-traffic-after";
-const GLOBAL_PREFIXES: [&str; 7] = [
+                      ssl-propquery ssl-provider ssl-provider-path stats-file warn-blocked-traffic-after \
+                      acceptable-http-request-violations acceptable-http-response-violations acme.scheduler filter-api \
+                      on-unreliable-rules resetenv set-var set-var-fmt ssl-workaround-bogus-keylogfile unresolvable-server-fqdn \
+                      unsetenv worker-id";
+const GLOBAL_PREFIXES: [&str; 12] = [
+    "51degrees-",
+    "debug.",
+    "deviceatlas-",
+    "jwt.",
+    "wurfl-",
     "h1-",
     "h2-",
     "harden.",
@@ -82,7 +92,8 @@ const GLOBAL_PREFIXES: [&str; 7] = [
 ];
 
 /// Keywords of `global` that are not translated, and change only limits or details of TLS and the PROXY protocol. Each gets a warning.
-pub(super) const GLOBAL_WARNED: &str = "dns-accept-family issuers-chain-path key-base limited-quic maxsslconn maxsslrate ocsp-update.mode \
+pub(super) const GLOBAL_WARNED: &str = "dns-accept-family issuers-chain-path key-base limited-quic maxsslconn maxsslrate \
+                                        ocsp-update.disable ocsp-update.httpproxy ocsp-update.maxdelay ocsp-update.mindelay ocsp-update.mode \
                                         pp2-never-send-local ssl-load-extra-del-ext ssl-load-extra-files ssl-security-level \
                                         ssl-skip-self-issued-ca";
 

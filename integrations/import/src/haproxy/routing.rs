@@ -7,8 +7,9 @@ use ipnet::IpNet;
 use crate::acl::Acl;
 use crate::haproxy::backend::Backend;
 use crate::haproxy::bind::Bind;
-use crate::haproxy::condition::{Client, Matcher};
+use crate::haproxy::condition::{Client, Matcher, NameSource};
 use crate::haproxy::destination::{Choice, Destination};
+use crate::haproxy::redirect::REDIRECT;
 use crate::haproxy::rules::{Rules, admits};
 use crate::haproxy::switch::Switch;
 use crate::report::Problem;
@@ -19,6 +20,8 @@ const MAX_TESTED_BACKENDS: usize = 8;
 
 /// The inputs of the routing decision.
 pub(crate) struct Router<'a> {
+    /// The first line of the frontend.
+    pub(crate) line: usize,
     pub(crate) rules: Rules,
     pub(crate) switches: Vec<Switch<'a>>,
     pub(crate) backends: BTreeMap<&'a str, Backend<'a>>,
@@ -61,6 +64,19 @@ impl<'a> Router<'a> {
     }
 
     pub(crate) fn table(&self, bind: &Bind, port: u16) -> Result<Table<'a>, Problem> {
+        let reads_host = |matcher| {
+            matches!(
+                matcher,
+                &Matcher::Sni {
+                    source: NameSource::Host,
+                    ..
+                }
+            )
+        };
+        if bind.name_source != NameSource::Host && self.matchers().into_iter().any(reads_host) {
+            let message = "a rule on `Host` is translated only for a port without TLS in mode http; use the server name, `ssl_fc_sni`";
+            return Err(Problem::new(bind.line, message));
+        }
         let networks = self.networks();
         let tested = self.tested(bind.line)?;
         let mut all = BTreeMap::new();
@@ -74,7 +90,7 @@ impl<'a> Router<'a> {
             let routed = wider_names(&name).iter().find_map(|wider| all.get(wider));
             if routed != Some(&self.target(bind, port, &networks, &tested, Some(&name))?) {
                 let message = format!(
-                    "the SNI suffix {suffix} also matches other{suffix}, as no wildcard does; match the name {suffix} and the \
+                    "the suffix {suffix} also matches other{suffix}, as no wildcard does; match the name {suffix} and the \
                      suffix .{suffix}"
                 );
                 return Err(Problem::new(bind.line, message));
@@ -96,9 +112,9 @@ impl<'a> Router<'a> {
                 _ => {}
             }
         }
-        let without_tls = match bind.tls {
-            Some(_) => None,
-            None => self.target(bind, port, &networks, &tested, None)?,
+        let without_tls = match bind.name_source {
+            NameSource::Handshake | NameSource::Host => None,
+            NameSource::ClientHello => self.target(bind, port, &networks, &tested, None)?,
         };
         Ok(Table { by_name, without_tls })
     }
@@ -165,7 +181,6 @@ impl<'a> Router<'a> {
         tested: &[&str],
         hello: Option<&str>,
     ) -> Result<Option<Target<'a>>, Problem> {
-        let is_terminated = bind.tls.is_some();
         let has_header = bind.accepts_proxy || self.rules.expect_proxy.is_some();
         // The line of a switch that selects each destination.
         let mut reached: BTreeMap<Destination<'a>, usize> = BTreeMap::new();
@@ -174,7 +189,7 @@ impl<'a> Router<'a> {
             let client = Client {
                 source,
                 port,
-                is_terminated,
+                name_source: bind.name_source,
                 hello,
                 down: &[],
             };
@@ -227,16 +242,27 @@ impl<'a> Router<'a> {
     /// The line of the switch and its backend. With a PROXY header, the connection rules select the trusted peers instead.
     fn choice(&self, client: &Client<'_>, has_header: bool) -> Option<(usize, Choice<'a>)> {
         let connecting = Client { hello: None, ..*client };
-        let handshaken = if client.is_terminated { *client } else { connecting };
+        let handshaken = if client.name_source == NameSource::Handshake {
+            *client
+        } else {
+            connecting
+        };
         let is_admitted = (has_header || admits(&self.rules.connection, &connecting))
             && admits(&self.rules.session, &handshaken)
             && admits(&self.rules.content, client);
         if !is_admitted {
             return None;
         }
+        let redirects = |rules: &Rules| rules.redirects.iter().any(|condition| condition.holds(client));
+        if redirects(&self.rules) {
+            return Some((self.line, (REDIRECT, None)));
+        }
         let switch = self.switches.iter().find(|switch| switch.holds(client))?;
         let name = switch.backend?;
         let backend = self.backends.get(name)?;
+        if redirects(&backend.rules) {
+            return admits(&backend.rules.content, client).then_some((switch.line, (REDIRECT, None)));
+        }
         let server = backend
             .selectors
             .iter()

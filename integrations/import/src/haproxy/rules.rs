@@ -2,11 +2,11 @@
 
 use guideway_resources::resource::{ClientConnection, ConnectionRate, RateUnit};
 
-use crate::haproxy::Context;
 use crate::haproxy::backend::stick_table;
 use crate::haproxy::condition::{Client, Condition, Matcher, Term};
 use crate::haproxy::config::{Proxy, Statement, is_one_of};
 use crate::haproxy::units::{HOUR_MS, Time};
+use crate::haproxy::{Context, redirect};
 use crate::report::Problem;
 
 /// Actions that affect neither admission nor routing. A condition on a variable that one sets is not translated either.
@@ -19,6 +19,8 @@ pub(crate) struct Rules {
     pub(crate) session: Vec<Rule>,
     pub(crate) content: Vec<Rule>,
     pub(crate) expect_proxy: Option<Rule>,
+    /// The conditions of the redirects to HTTPS, in mode http.
+    pub(crate) redirects: Vec<Condition>,
     pub(crate) limits: ClientConnection,
     /// The line of a limit.
     pub(crate) limit_line: Option<usize>,
@@ -54,26 +56,22 @@ impl Rules {
             statements: &statements,
             rules: Rules::default(),
         };
-        let mut problems: Vec<Problem> = (0..statements.len())
-            .filter_map(|index| parser.add(index).err())
-            .collect();
-        if problems.is_empty() {
-            let trackers = statements
-                .iter()
-                .filter(|(_, rule)| rule.value().starts_with("track-sc"));
-            for (_, rule) in trackers.filter(|_| parser.rules.limit_line.is_none()) {
-                context.warn(
-                    rule.line,
-                    format!("`{}` is not translated: no limit uses it", rule.value()),
-                );
-            }
-            return Ok(parser.rules);
+        let mut problems = Vec::from_iter((0..statements.len()).filter_map(|index| parser.add(index).err()));
+        match redirect::conditions(context, proxy) {
+            Ok(conditions) => parser.rules.redirects = conditions,
+            Err(problem) => problems.push(problem),
         }
-        let first = problems.remove(0);
-        for problem in problems.into_iter().filter(|problem| problem.line != first.line) {
-            context.error(problem.line, problem.message);
+        context.first_of(problems)?;
+        let trackers = statements
+            .iter()
+            .filter(|(_, rule)| rule.value().starts_with("track-sc"));
+        for (_, rule) in trackers.filter(|_| parser.rules.limit_line.is_none()) {
+            context.warn(
+                rule.line,
+                format!("`{}` is not translated: no limit uses it", rule.value()),
+            );
         }
-        Err(first)
+        Ok(parser.rules)
     }
 
     pub(crate) fn matchers(&self) -> impl Iterator<Item = &Matcher> {
@@ -83,7 +81,7 @@ impl Rules {
             .chain(&self.session)
             .chain(&self.content)
             .chain(&self.expect_proxy);
-        all.flat_map(|rule| rule.condition.matchers())
+        (all.map(|rule| &rule.condition).chain(&self.redirects)).flat_map(Condition::matchers)
     }
 }
 
@@ -115,7 +113,7 @@ impl Parser<'_, '_, '_> {
                 }
             }
             ["accept" | "reject" | "silent-drop", ref words @ ..] => {
-                let mut condition = Condition::parse(context, proxy, line, words)?;
+                let mut condition = Condition::parse(context, proxy, line, words).map_err(of_access)?;
                 if condition.has_partial_label() {
                     return Err(Problem::access(line, "an SNI suffix without a leading dot"));
                 }
@@ -126,7 +124,7 @@ impl Parser<'_, '_, '_> {
                     }
                     condition.alternatives.retain(|terms| counter(terms).is_none());
                 }
-                let condition = condition.stateless(line)?;
+                let condition = condition.stateless(line).map_err(of_access)?;
                 self.rules.drops_silently |= action == "silent-drop";
                 let rules = match stage {
                     "connection" => &mut self.rules.connection,
@@ -197,6 +195,13 @@ impl Parser<'_, '_, '_> {
         }
         Ok(())
     }
+}
+
+fn of_access(problem: Problem) -> Problem {
+    Problem::new(
+        problem.line,
+        format!("{}, and dropping it could weaken access control", problem.message),
+    )
 }
 
 /// The counter, if that is all that a conjunction tests.

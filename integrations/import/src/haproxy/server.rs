@@ -16,9 +16,11 @@ const OPTIONS: Vocabulary = Vocabulary {
     values: "addr agent-addr agent-inter agent-port agent-send ca-file check-sni crl-file crt downinter fall fastinter id init-state \
              inter maxconn maxqueue on-marked-down on-marked-up port resolve-prefer resolvers rise slowstart sni track verify \
              verifyhost weight",
-    dropped_flags: "allow-0rtt no-ssl-reuse no-tls-tickets stick ssl-reuse tfo no-tfo",
+    dropped_flags: "allow-0rtt check-reuse-pool no-check-reuse-pool no-renegotiate strict-maxconn tls-tickets \
+                    no-ssl-reuse no-tls-tickets stick ssl-reuse tfo no-tfo",
     // `error-limit` and `on-error` have no effect without `observe`, and `cookie` none without the directive of that name.
-    dropped_values: "cookie error-limit init-addr log-proto max-reuse npn on-error pool-low-conn pool-max-conn pool-purge-delay \
+    dropped_values: "check-pool-conn-name cookie error-limit guid hash-key idle-ping init-addr ktls log-bufsize log-proto pool-conn-name shard \
+                     max-reuse npn on-error pool-low-conn pool-max-conn pool-purge-delay \
                      resolve-opts",
 };
 

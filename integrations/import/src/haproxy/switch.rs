@@ -1,11 +1,11 @@
-//! `use_backend` and `default_backend`. A name that is computed from the SNI becomes one switch per backend.
+//! `use_backend` and `default_backend`. A name that is computed from the SNI or the `Host` becomes one switch per backend.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use crate::haproxy::Context;
-use crate::haproxy::condition::{self, Client, Condition, Matcher};
-use crate::haproxy::config::Proxy;
+use crate::haproxy::condition::{self, Client, Condition, Matcher, NameSource};
+use crate::haproxy::config::{Proxy, Statement};
 use crate::report::{Problem, is_one_of};
 
 /// A longer map leaves its service out.
@@ -53,7 +53,7 @@ pub(crate) fn switches<'a>(context: &Context<'a>, proxy: &Proxy<'a>) -> Result<V
         .map(|rule| (rule.line, rule.value()))
         .or(own);
     let mut switches = Vec::new();
-    for rule in proxy.all("use_backend") {
+    let mut add = |rule: Statement<'a>| {
         let line = rule.line;
         let condition = Condition::parse(context, proxy, line, rule.args.get(1..).unwrap_or_default())?;
         let condition = Rc::new(condition.stateless(line)?);
@@ -68,7 +68,11 @@ pub(crate) fn switches<'a>(context: &Context<'a>, proxy: &Proxy<'a>) -> Result<V
             condition: Rc::clone(&condition),
             sni,
         }));
-    }
+        Ok(())
+    };
+    context.first_of(Vec::from_iter(
+        proxy.all("use_backend").into_iter().filter_map(|rule| add(rule).err()),
+    ))?;
     switches.extend(default.map(|(line, name)| Switch::always(line, name)));
     Ok(switches)
 }
@@ -81,7 +85,7 @@ fn computed<'a>(context: &Context<'a>, line: usize, name: &str) -> Result<Vec<En
     let unsupported = || {
         Problem::unsupported(
             line,
-            "a backend name that is not the SNI or its `map`, `map_str` or `map_end`",
+            "a backend name that is not the SNI, the `Host`, or their `map`, `map_str` or `map_end`",
         )
     };
     let (prefix, rest) = name.split_once("%[").ok_or_else(unsupported)?;
@@ -89,13 +93,12 @@ fn computed<'a>(context: &Context<'a>, line: usize, name: &str) -> Result<Vec<En
         .split_once(']')
         .filter(|(_, suffix)| !suffix.contains('%'))
         .ok_or_else(unsupported)?;
-    let expression = expression.replacen(",lower", "", 1);
-    let (fetch, converter) = expression.split_once(',').unwrap_or((&expression, ""));
-    if !is_one_of(fetch, "req.ssl_sni req_ssl_sni ssl_fc_sni") {
+    let (fetch, converter) = expression.split_at(expression.find(",map").unwrap_or(expression.len()));
+    let (Some((source, "str")), converter) = (NameSource::of_fetch(fetch), converter.trim_start_matches(',')) else {
         return Err(unsupported());
-    }
+    };
     let sni = |key: &str, is_suffix: bool| Matcher::Sni {
-        is_terminated: fetch == "ssl_fc_sni",
+        source,
         is_suffix,
         names: BTreeSet::from([key.to_ascii_lowercase()]),
     };

@@ -11,8 +11,8 @@ const PROXIES: &str = "frontend backend listen";
 
 /// Fails unless each directive of the proxy is translated or without effect.
 pub(crate) fn check(context: &Context<'_>, proxy: &Proxy<'_>) -> Result<(), Problem> {
-    match proxy.last("mode") {
-        Some(mode) if mode.value() == "http" => http_mode::check(context, proxy)?,
+    let mut problems = match proxy.last("mode") {
+        Some(mode) if mode.value() == "http" => http_mode::problems(context, proxy),
         Some(mode) if mode.value() != "tcp" => {
             let message = format!(
                 "{} is in mode {:?}; only tcp and http can be translated",
@@ -21,22 +21,22 @@ pub(crate) fn check(context: &Context<'_>, proxy: &Proxy<'_>) -> Result<(), Prob
             );
             return Err(Problem::new(mode.line, message));
         }
-        _ => {}
-    }
+        _ => Vec::new(),
+    };
     for directive in &proxy.directives {
         let is_off = || directive.words[0] == "option" && proxy.option(&directive.words[1]).is_none();
         match keywords::effect(directive) {
             Effect::Kept | Effect::HttpTuning | Effect::Http => {}
             Effect::Unsupported if is_off() => {}
             Effect::Unsupported | Effect::Unknown => {
-                return Err(Problem::unknown(
+                problems.push(Problem::unknown(
                     directive.line,
                     &format!("`{}`", keywords::name(directive)),
                 ));
             }
         }
     }
-    Ok(())
+    context.first_of(problems)
 }
 
 /// Fails for a keyword of `global` or another section that is unknown, or that affects every service.
@@ -75,7 +75,7 @@ pub(crate) fn report(context: &Context<'_>, (imported, failed): (&BTreeSet<usize
             let what = format!("`{}`", keywords::name(unknown));
             context.leave_out(&section.to_string(), &Problem::unknown(unknown.line, &what));
         } else if imported.contains(&section.line) || is_one_of(&section.kind, "global defaults") {
-            report_directives(context, section);
+            report_directives(context, section, !failed.is_empty());
         } else if section.kind == "log-forward" {
             let problem = Problem::new(
                 section.line,
@@ -92,13 +92,17 @@ pub(crate) fn report(context: &Context<'_>, (imported, failed): (&BTreeSet<usize
     }
 }
 
-fn report_directives(context: &Context<'_>, section: &Section) {
+fn report_directives(context: &Context<'_>, section: &Section, has_failed: bool) {
     for directive in section.directives.iter().filter(|directive| !directive.is_read.get()) {
         let (line, name) = (directive.line, keywords::name(directive));
-        let is_for_left_out =
-            section.kind == "defaults" && matches!(keywords::effect(directive), Effect::Http | Effect::Unsupported);
+        // A directive that no imported section has read may still matter to one that is left out.
+        let is_for_left_out = match section.kind.as_str() {
+            "defaults" => has_failed || matches!(keywords::effect(directive), Effect::Http | Effect::Unsupported),
+            "global" => has_failed && (name.starts_with("ssl-") || name.starts_with("max")),
+            _ => false,
+        };
         match name.as_str() {
-            "setenv" | "presetenv" => {}
+            "setenv" | "presetenv" | "unsetenv" | "resetenv" => {}
             _ if is_for_left_out => {}
             _ if is_one_of(&name, keywords::GLOBAL_WARNED) => context.warn(line, format!("`{name}` is not translated")),
             _ => context.skip(line, &name),

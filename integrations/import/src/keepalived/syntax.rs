@@ -116,6 +116,7 @@ pub(super) fn check_keywords(
     translated: &str,
     dropped: &str,
 ) -> Result<(), Problem> {
+    let mut problems = Vec::new();
     for child in &block.children {
         let name = child.name();
         let mut known = translated.split(' ').chain(dropped.split(' '));
@@ -125,10 +126,10 @@ pub(super) fn check_keywords(
                 child.line,
                 format!("keepalived ignores the unknown `{name}`, and so does the import; is `{meant}` meant?"),
             ),
-            None => child.check_name(report, translated, dropped)?,
+            None => problems.extend(child.check_name(report, translated, dropped).err()),
         }
     }
-    Ok(())
+    report.first_of(problems)
 }
 
 /// Whether one character is missing, added or replaced, or two neighbours are swapped.

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::Scope;
+use crate::hostname_regex;
 use crate::report::{Problem, is_one_of};
 use crate::service::{PLAINTEXT_HOSTNAME, wider_names};
 use crate::tree::{MAX_DEPTH, Node};
@@ -126,7 +127,7 @@ fn by_name<'a>(
     for entry in plain.into_iter().chain(regexes) {
         let key = entry.name().to_ascii_lowercase();
         let names = match key.strip_prefix('~') {
-            Some(regex) => regex_names(regex.strip_prefix('*').unwrap_or(regex)),
+            Some(regex) => hostname_regex::names(regex.strip_prefix('*').unwrap_or(regex)),
             None if key.is_empty() && entry.value() == default => continue,
             None if has_wildcards && key.starts_with('.') => Some(vec![key[1..].to_owned(), format!("*{key}")]),
             // Without `hostnames`, these are literal strings that no client sends.
@@ -156,23 +157,4 @@ fn by_name<'a>(
     }
     targets.insert(String::new(), default.to_owned());
     Ok(targets)
-}
-
-/// The names of a regular expression for one name, or for the subdomains of one. An unescaped dot matches more than that.
-fn regex_names(regex: &str) -> Option<Vec<String>> {
-    let regex = regex.strip_suffix('$')?;
-    let literal = |text: &str| (!text.replace("\\.", "").contains('.')).then(|| text.replace("\\.", "."));
-    let after = |prefixes: &[&str]| {
-        prefixes
-            .iter()
-            .find_map(|prefix| regex.strip_prefix(prefix))
-            .and_then(literal)
-    };
-    if let Some(domain) = after(&["^(.*\\.)?", "^(.+\\.)?", "(^|\\.)"]) {
-        return Some(vec![format!("*.{domain}"), domain]);
-    }
-    if let Some(domain) = after(&["^.*\\.", "^.+\\.", "^(.*)\\.", "^(.+)\\.", ".*\\.", ".+\\.", "\\."]) {
-        return Some(vec![format!("*.{domain}")]);
-    }
-    after(&["^"]).map(|name| vec![name])
 }

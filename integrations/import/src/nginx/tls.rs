@@ -18,6 +18,13 @@ pub(super) fn terminate(scope: &Scope<'_>, line: usize, listener: &mut Listener)
             "`ssl` needs `ssl_certificate` and `ssl_certificate_key` in pairs",
         ));
     }
+    if let Some(file) = certificates.iter().chain(&keys).find(|file| file.value().contains('$')) {
+        let message = format!(
+            "a variable chooses the certificate in `{}`; name each file in a directive of its own, and Guideway chooses by the server name",
+            file.name()
+        );
+        return Err(Problem::new(file.line, message));
+    }
     listener.policy.tls = choices(scope, "ssl", line).for_clients(scope.report)?;
     let mut secrets = Vec::new();
     for (certificate, key) in certificates.into_iter().zip(keys) {

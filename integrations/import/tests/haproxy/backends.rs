@@ -7,7 +7,7 @@ use crate::{complete, find, listen, spec, translate};
 #[test]
 fn server_options_become_fields() {
     let import = complete(&listen(
-        "option allbackups\ntimeout tunnel 1d\ntimeout server 1s\n\
+        "balance roundrobin\noption allbackups\ntimeout tunnel 1d\ntimeout server 1s\n\
          default-server check maxconn 10 maxqueue 5 send-proxy-v2 slowstart 30s on-marked-down shutdown-sessions\n\
          server a DB.lan:1 on-marked-up shutdown-backup-sessions\nserver b [2001:db8::1]:+1 backup\nserver c 10.0.0.3 disabled",
     ));

@@ -63,7 +63,7 @@ impl<'a> Parts<'a> {
         Ok(parts)
     }
 
-    /// `base`, with the annotation that belongs to the Backend too.
+    /// `base`, with the annotations that belong to the Backend and the Gateway too.
     pub(super) fn metadata(&self, base: &ObjectMeta) -> ObjectMeta {
         let mut metadata = base.clone();
         let restricted = self
@@ -72,6 +72,16 @@ impl<'a> Parts<'a> {
         match restricted {
             Some(names) => metadata.annotations.insert(NO_LOOPBACK.to_owned(), names.clone()),
             None => metadata.annotations.remove(NO_LOOPBACK),
+        };
+        let is_of_all = (self.gateway.spec.listeners.iter()).all(|listener| self.gateway.is_ipv4_only(&listener.name));
+        match self.gateway.metadata.annotations.get(Gateway::IPV4_ONLY) {
+            Some(_) if is_of_all => metadata
+                .annotations
+                .insert(Gateway::IPV4_ONLY.to_owned(), "true".to_owned()),
+            Some(names) => metadata
+                .annotations
+                .insert(Gateway::IPV4_ONLY.to_owned(), names.clone()),
+            None => metadata.annotations.remove(Gateway::IPV4_ONLY),
         };
         metadata
     }

@@ -7,8 +7,8 @@ use guideway_expose::{MANAGER, has_no_settings};
 use guideway_resources::meta::ObjectMeta;
 use guideway_resources::name::Name;
 use guideway_resources::object::spec_equal;
-use guideway_resources::parts::{self, LABEL, NO_LOOPBACK, PREVIOUS_CERTIFICATE};
-use guideway_resources::resource::ExposedService;
+use guideway_resources::parts::{self, IMPORT_LABEL, LABEL, NO_LOOPBACK, PREVIOUS_CERTIFICATE};
+use guideway_resources::resource::{ExposedService, Gateway};
 use guideway_resources::validation::{Cause, CauseReason};
 use guideway_resources::{Kind, Object, ObjectKey};
 use guideway_state::{Command, State};
@@ -35,6 +35,12 @@ impl Planner<'_> {
         let expansion = guideway_expose::expand(&service, naming).map_err(invalid)?;
         let stored = self.state.parts_of(key);
         if !self.is_rollback {
+            let imported = self.imported.iter().filter(|object| object.name == key.name);
+            let stored = Vec::from_iter(
+                imported
+                    .filter_map(|object| self.state.get(object))
+                    .chain(stored.iter().copied()),
+            );
             guideway_expose::admit(&service, self.service_before(key).as_deref(), naming).map_err(invalid)?;
             check_address_pool(self.state, &service)?;
             let wanted = Vec::from_iter(expansion.parts.iter().map(|part| &part.object));
@@ -106,6 +112,9 @@ impl Planner<'_> {
         if let Some(stored) = stored {
             keep_additions(&mut object, stored);
             keep_certificate(state, &mut object, stored, service.spec.acme);
+        }
+        if key.kind == Kind::Gateway {
+            self.keep_imported_addresses(&mut object);
         }
         parts::set_owner(&mut object, owner);
         let mut command = put(state, object);
@@ -271,6 +280,8 @@ fn keep_additions(part: &mut Object, stored: &Object) {
     let expanded = std::mem::replace(part.meta_mut(), stored.meta().clone());
     let meta = part.meta_mut();
     meta.annotations.remove(NO_LOOPBACK);
+    meta.annotations.remove(Gateway::IPV4_ONLY);
+    meta.labels.remove(IMPORT_LABEL);
     meta.labels.extend(expanded.labels);
     meta.annotations.extend(expanded.annotations);
     if let (Object::AcmeCertificate(certificate), Object::AcmeCertificate(stored)) = (part, stored) {
