@@ -13,6 +13,7 @@ pub(crate) mod firewalls;
 pub(crate) mod floods;
 pub(crate) mod handover;
 pub(crate) mod local_endpoints;
+pub(crate) mod logged_once;
 pub(crate) mod lost_connections;
 pub(crate) mod network_filters;
 pub(crate) mod packets;

@@ -428,6 +428,9 @@ impl Control {
         // The workers count, because `alive` includes the reservation for an accept that finds nothing. A worker that
         // panics aborts the process before it can be joined.
         let closed = self.workers.drain(..).filter_map(|worker| worker.join().ok()).sum();
+        if let Some(external) = self.shared.external.get().and_then(|external| external.upgrade()) {
+            external.report_last();
+        }
         self.shared.accounting.finish();
         ShutdownReport {
             ended: before.saturating_sub(closed),

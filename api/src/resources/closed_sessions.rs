@@ -42,6 +42,7 @@ const FIELDS: &[&str] = &[
     "status.connectFailed",
     "status.failedEndpoints",
     "spec.session",
+    "status.id",
     "spec.port",
     "status.sourceAddress",
     "address",
@@ -206,6 +207,7 @@ fn field(state: &State, target: &Target, term: &FieldTerm) -> Result<ClosedField
                 invalid("an address, an address:port, a :port or a CIDR, or a name that `guideway get servers` lists")
             })?,
         "spec.session" => ClosedField::Session(value.parse().map_err(|_| invalid("the name of a Session"))?),
+        "status.id" => ClosedField::Uid(value.parse().map_err(|_| invalid("16 hexadecimal digits"))?),
         "spec.port" => ClosedField::Port(value.parse().map_err(|_| invalid("a port number"))?),
         "status.sourceAddress" => ClosedField::Source(address()?),
         "address" => ClosedField::Address(address()?),
@@ -252,6 +254,7 @@ fn encode(target: &Target, state: &State, session: ClosedSession) -> Value {
         sni: session.sni,
     };
     let status = ClosedStatus {
+        id: session.uid.map(|uid| uid.to_string()),
         closed_at,
         close_reason: session.reason,
         outcome: session.outcome.into(),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_plan::traffic::{Key, StatsQuery};
+use guideway_plan::traffic::{Key, RouteName, StatsQuery};
 use guideway_resources::name::Name;
 use guideway_resources::resource::{Drain, DrainPhase};
 use guideway_state::state::ServerEndpoint;
@@ -115,7 +115,12 @@ async fn with_sessions(server: &Server, target: &Target, rows: Vec<Row>) -> List
     }
     let mut active = active.into_iter();
     let items = rows.into_iter().map(|mut row| {
-        row.body.status.sessions = Some(active.by_ref().take(row.keys.len()).sum());
+        // The second sum has the sessions that have outlived their route too. A node of 0.6.0 adds only to the first.
+        let mut sums = [0; 2];
+        for (key, active) in row.keys.iter().zip(&mut active) {
+            sums[usize::from(matches!(key, Key::Endpoint(route, _) if route.name.is_empty()))] += active;
+        }
+        row.body.status.sessions = sums.into_iter().max();
         row.encode(target)
     });
     let warning = format!(
@@ -143,8 +148,12 @@ impl Row {
             for route in state.routes_of_server_endpoint(endpoint) {
                 listed.routes.push(Name::of_key(route).to_string());
                 listed.down |= state.is_failing(route, address);
-                keys.insert(Key::Endpoint(serving::route_name(route), address));
+                keys.extend(
+                    [serving::route_name(route), RouteName::all_of(&route.namespace)]
+                        .map(|name| Key::Endpoint(name, address)),
+                );
             }
+            keys.insert(Key::Endpoint(RouteName::all_of(endpoint.namespace()), address));
             let drain = state.is_draining(endpoint.namespace(), address);
             drains.extend(drain.map(|drain| (&drain.metadata.name, drain)));
         }

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
 use guideway_plan::NodeId;
-use guideway_plan::session::{Sampling, SessionDetail, SessionId};
+use guideway_plan::session::{Sampling, SessionDetail, SessionFilter, SessionId, SessionQuery};
 use guideway_state::State;
 use serde_json::{Value, json};
 
@@ -185,22 +185,46 @@ async fn close(server: &Server, target: &Target, verb: Verb, ids: Vec<SessionId>
     Ok(closed)
 }
 
-/// The active session in the path, which must be in the path's namespace.
+/// The active session in the path, which must be in the path's namespace. Its ID or an earlier name finds it too.
 async fn find(
     server: &Server,
     state: &State,
     target: &Target,
     depth: Sampling,
 ) -> Result<(SessionId, SessionDetail), Status> {
-    let not_found = || Status::not_found(&target.resource, target.name());
-    let id = encode::parse_name(target.name()).ok_or_else(not_found)?;
-    if state.node(id.node).is_none() {
-        return Err(not_found());
+    let fetch = async |id: Option<SessionId>| {
+        let Some(id) = id.filter(|id| state.node(id.node).is_some()) else {
+            return Ok(None);
+        };
+        let found = server.cluster.session(id, depth).await;
+        let found = found.map_err(|failure| node_unavailable(state, failure.node))?;
+        let found = found.filter(|found| target.namespace.as_deref() == Some(found.row.namespace()));
+        Ok::<_, Status>(found.map(|found| (id, found)))
+    };
+    let mut found = fetch(encode::parse_name(target.name())).await;
+    if !matches!(found, Ok(Some(_)))
+        && let Some(id) = current_name(server, target).await
+    {
+        found = fetch(Some(id)).await;
     }
-    let found = server.cluster.session(id, depth).await;
-    let found = found.map_err(|failure| node_unavailable(state, failure.node))?;
-    let found = found.filter(|found| target.namespace.as_deref() == Some(found.row.namespace()));
-    Ok((id, found.ok_or_else(not_found)?))
+    found?.ok_or_else(|| Status::not_found(&target.resource, target.name()))
+}
+
+/// Asks every node for the session that has had the name or the ID in the path.
+async fn current_name(server: &Server, target: &Target) -> Option<SessionId> {
+    let query = SessionQuery {
+        filter: SessionFilter::of_session(target.name())?.in_namespace(target.namespace.as_deref()?),
+        limit: 1,
+        ..SessionQuery::default()
+    };
+    server
+        .cluster
+        .sessions(query)
+        .await
+        .page
+        .sessions
+        .first()
+        .map(|session| session.id)
 }
 
 fn node_unavailable(state: &State, node: NodeId) -> Status {

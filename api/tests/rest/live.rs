@@ -229,6 +229,7 @@ pub(crate) fn address(text: &str) -> SocketAddr {
 
 fn row(id: LocalSessionId, client: &str, endpoint: &str) -> SessionRow {
     SessionRow {
+        uid: Default::default(),
         id,
         listener: Arc::new(ListenerName {
             namespace: "default".to_owned(),

@@ -52,6 +52,9 @@ pub struct ClosedSpec {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClosedStatus {
+    /// The `status.id` that it had as a Session; absent if it was refused at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
     /// When it ended, by its node's clock.
     pub closed_at: Timestamp,
     /// The close reason, as in the access log.

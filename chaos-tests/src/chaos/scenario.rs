@@ -280,6 +280,7 @@ impl<'a> Scenario<'a> {
     /// Ends every flow and session, and checks for leaks.
     pub(super) fn end(&mut self, cluster: &Cluster, journal: &mut dyn Write) {
         self.relayed.iter_mut().for_each(HeldSessions::end);
+        let forwarded = self.forwarded.clients();
         note(journal, &format!("figure: {}", self.forwarded.end()));
         if let Some(AffinityRoutes { longest_wait, .. }) = &self.affinity {
             note(
@@ -296,6 +297,8 @@ impl<'a> Scenario<'a> {
             self.results.observe(Observation::Usage(usage), "at the end");
         }
         self.results.reasons.read(cluster);
+        let counted = self.results.reasons.count_forwarded(cluster, &forwarded);
+        self.results.violations.extend(counted.err());
         if let Some(node) = self.config.spared {
             let begun = self.results.arrivals.begun.get(&node).copied().unwrap_or_default();
             let opened = self
@@ -331,6 +334,7 @@ impl<'a> Scenario<'a> {
     }
 
     fn inject(&mut self, cluster: &mut Cluster, injection: Injection) {
+        self.results.reasons.causes.has_failed |= injection.fault != Fault::Rolling;
         if injection.fault == Fault::Rolling {
             all(cluster).for_each(|node| self.short_connections.availability.close(node));
             self.results.reasons.causes.stopped.extend(all(cluster));

@@ -3,6 +3,7 @@
 //!
 //! A connection is *complete* if its client got data, read the FIN, had no error and has closed its socket.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -105,14 +106,24 @@ fn summary(session: &Value, client: &Record) -> String {
 }
 
 /// The ClosedSessions of complete connections that have an error, other bytes, or a shorter duration than their client saw. A node that was
-/// killed at `last_kill` has taken the latest byte counts of the connections before that with it.
+/// killed at `last_kill` has taken the latest byte counts of the connections before that with it. Of an end that no node saw, the counts are
+/// lower bounds.
 pub fn misreported(clients: &Clients, closed: &[Value], last_kill: Option<SystemTime>) -> Vec<String> {
     let is_true = |(session, client): &(&Value, &Record)| {
         let status = &session["status"];
-        let has_bytes =
-            |field: &str, seen: usize| status[field].as_u64().is_none_or(|reported| reported == seen as u64);
-        let has_all_bytes =
-            has_bytes("bytesFromEndpoint", client.received_bytes) && has_bytes("bytesFromClient", client.sent_bytes);
+        let counts = [
+            ("bytesFromEndpoint", client.received_bytes),
+            ("bytesFromClient", client.sent_bytes),
+        ];
+        let order = counts.map(|(field, seen)| {
+            status[field]
+                .as_u64()
+                .map_or(Ordering::Equal, |reported| reported.cmp(&(seen as u64)))
+        });
+        if status["closeReason"] == "end_not_seen" {
+            return status["error"] == false && !order.contains(&Ordering::Greater);
+        }
+        let has_all_bytes = order == [Ordering::Equal; 2];
         let active =
             (client.last_write.zip(client.first_read)).and_then(|(last, first)| last.duration_since(first).ok());
         status["error"] == false

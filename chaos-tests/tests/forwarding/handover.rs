@@ -25,7 +25,7 @@ use crate::forwarding::survival::is_soak;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A route by SNI and one with PROXY headers, with the addresses on a node.
-fn routes(site: &Site, node: u8) -> [Route; 2] {
+pub(super) fn routes(site: &Site, node: u8) -> [Route; 2] {
     routes_with(site, node, |_| {})
 }
 

@@ -194,7 +194,7 @@ const LAYERS: [(&str, &str); 9] = [
     ),
     (
         "model/plan",
-        "values explanation fair digest node floating flow pin lease plan ban diagnosis health session traffic member trace port_probe",
+        "values change_log explanation fair digest node floating flow pin lease plan ban diagnosis health session traffic member trace port_probe",
     ),
     (
         "model/status",
@@ -272,7 +272,12 @@ const NEVER_REACHES: [(&str, &[&str]); 8] = [
 const ONE_OWNER: [(&str, &str); 2] = [("openraft", "consensus"), ("sled", "consensus")];
 
 /// Text that never appears in the code of a crate, and why.
-const NEVER_SAYS: [(&str, &[&str], &str); 7] = [
+const NEVER_SAYS: [(&str, &[&str], &str); 8] = [
+    (
+        "dataplane/forwarding/src/lifecycle",
+        &["crate::engine", "crate::kernel", "Instant", "SystemTime", "thread::"],
+        "a flow's life is given times and events, and returns commands",
+    ),
     (
         "dataplane/vip/src/core",
         &["Instant", "SystemTime", "Socket", "thread::"],

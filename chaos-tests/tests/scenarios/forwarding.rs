@@ -162,6 +162,16 @@ fn planned_work() {
 }
 
 #[test]
+fn log_lines() {
+    Scenario::on(Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout()))
+        .run(forwarding::logged_once::moves_a_restart_and_an_upgrade_leave_one_true_line_for_each_session)
+        .run(forwarding::logged_once::session_keeps_its_id_and_its_earlier_names)
+        .run(forwarding::logged_once::drain_waits_for_a_paused_node)
+        .run(forwarding::logged_once::server_counts_the_sessions_of_a_renamed_route)
+        .finish();
+}
+
+#[test]
 fn containers_splits_and_filters() {
     Scenario::on(Site::start_auto(Topology::Layer2, &Setup::unit(), &Site::layout()))
         .alone(forwarding::network_filters::container_on_any_node_is_served)

@@ -237,6 +237,7 @@ mod tests {
     fn line(route: &str) -> Line {
         Line {
             time: SystemTime::UNIX_EPOCH,
+            id: None,
             protocol: Protocol::Tcp,
             names: names_of(route),
             client: ([192, 0, 2, 1], 9).into(),

@@ -95,6 +95,8 @@ pub enum CloseReason {
     Redirected,
     /// The first bytes on a port of plain HTTP are no valid request, or its head exceeds 64 KiB.
     BadRequest,
+    /// A forwarded connection has ended, and no node that is left has seen how.
+    EndNotSeen,
 }
 
 impl CloseReason {
@@ -144,6 +146,7 @@ impl CloseReason {
         CloseReason::Rebalanced,
         CloseReason::Redirected,
         CloseReason::BadRequest,
+        CloseReason::EndNotSeen,
     ];
 
     /// The name in metrics and logs.
@@ -193,6 +196,7 @@ impl CloseReason {
             CloseReason::Rebalanced => "rebalanced",
             CloseReason::Redirected => "redirected",
             CloseReason::BadRequest => "bad_request",
+            CloseReason::EndNotSeen => "end_not_seen",
         }
     }
 

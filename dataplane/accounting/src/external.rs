@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use guideway_plan::node::SocketKey;
 use guideway_plan::plan::ListenerName;
-use guideway_plan::session::{LocalSessionId, Performance, SessionDetail, SessionRow};
+use guideway_plan::session::{LocalSessionId, Performance, SessionDetail, SessionRow, SessionUid};
 
 use crate::access_log::Batch;
 use crate::access_log::line::{Closing, Line, TlsInfo};
@@ -23,8 +23,8 @@ use crate::traffic::closed::ClosedRecord;
 /// A session that lives outside the workers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExternalSession {
-    /// Its ID in listings.
-    pub id: Option<LocalSessionId>,
+    /// Its IDs on this node and in the cluster.
+    pub id: Option<(LocalSessionId, SessionUid)>,
     /// Protocol, address and port of the listener.
     pub socket: SocketKey,
     /// The listener.
@@ -206,6 +206,7 @@ impl ExternalBatch {
         let Some(log) = &mut self.log else { return };
         log.push(Line {
             time: SystemTime::now(),
+            id: session.id.map(|(_, uid)| uid),
             protocol: session.socket.protocol,
             names: Arc::clone(&listener.names),
             client: session.client,
@@ -337,6 +338,8 @@ pub trait ExternalSessions: Send + Sync {
     fn close_idle(&self, _session: &IdleSession, _reason: CloseReason) -> bool {
         false
     }
+    /// Reports the sessions that end with this node. The access log closes afterwards.
+    fn report_last(&self) {}
 }
 
 /// A connection that a listing has shown as answered and idle.

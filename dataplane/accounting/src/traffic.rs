@@ -11,7 +11,7 @@ mod outcome;
 mod series;
 pub(crate) mod timings;
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{LazyCell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -96,12 +96,37 @@ impl TrafficRegistry {
 
     /// One element for each key; `None` where this node has had no traffic.
     pub(crate) fn stats(&self, query: &StatsQuery, now: UnixMillis) -> Vec<Option<Stats>> {
+        let by_server = LazyCell::new(|| self.active_by_server(now));
         let read = |key: &Key| {
+            if let Key::Endpoint(route, _) = key
+                && route.name.is_empty()
+            {
+                let active = *by_server.get(key)?;
+                return Some(Stats {
+                    active,
+                    ..Stats::default()
+                });
+            }
             let series = lock(&self.table).series.get(key).cloned()?;
             let stats = lock(&series).read(query.history, now);
             Some(stats)
         };
         query.keys.iter().map(read).collect()
+    }
+
+    /// The active sessions, by the keys with [`RouteName::all_of`].
+    fn active_by_server(&self, now: UnixMillis) -> BTreeMap<Key, u64> {
+        let mut sums = BTreeMap::new();
+        for (key, series) in &lock(&self.table).series {
+            if let Key::Endpoint(route, address) = key
+                && let active @ 1.. = lock(series).read(None, now).active
+            {
+                *sums
+                    .entry(Key::Endpoint(RouteName::all_of(&route.namespace), *address))
+                    .or_default() += active;
+            }
+        }
+        sums
     }
 
     /// Evicts the keys that do not `exist` and have had no traffic for `idle`.

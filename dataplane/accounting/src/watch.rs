@@ -200,6 +200,7 @@ mod tests {
 
     fn event(number: u32) -> SessionEvent {
         SessionEvent::Opened(SessionRow {
+            uid: Default::default(),
             id: LocalSessionId {
                 protocol: Protocol::Tcp,
                 worker: 0,

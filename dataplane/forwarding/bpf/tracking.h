@@ -307,6 +307,9 @@ INLINE int track(struct __sk_buff *skb, struct scratch *s, struct flow *f, u32 s
 		bytes = p->tcp_flags & (TCP_SYN | TCP_RST) ? track_endpoint_control(slot) : track_endpoint(slot);
 	else if (direction == FROM_ENDPOINT && f->flags & REFUSED)
 		clear_flags(f, REFUSED);
+	/* It is exact if this node's numbers are out of date. User space finds out (src/lifecycle/doubt.rs). */
+	if (bytes == IGNORED && p->tcp_flags & TCP_RST && !is_finished(f->flags))
+		report(skb, EVENT_UNVERIFIED_RESET, slot);
 	if (bytes < 0)
 		return bytes == IGNORED;
 	if (p->tcp_flags && direction == FROM_CLIENT && bytes)

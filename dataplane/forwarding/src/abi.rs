@@ -359,7 +359,7 @@ shared! {
     struct Event {
         tuple: Tuple,
         kind: u32,
-        /// The reason of a refusal, the slot of an aborted flow, the MTU, or the ID of a flooded listener.
+        /// The reason of a refusal, the slot of a flow, the MTU, or the ID of a flooded listener.
         value: u32,
         ifindex: u32,
         /// The sequence number after the payload.
@@ -464,6 +464,7 @@ pub(crate) const UDP: u8 = 17;
 pub(crate) const TCP_FIN: u32 = 1;
 pub(crate) const TCP_SYN: u32 = 2;
 pub(crate) const TCP_RST: u32 = 4;
+pub(crate) const TCP_ACK: u32 = 16;
 /// The protocol byte of the keys of UDP flows that stay with the proxy.
 pub(crate) const PROXIED_KEY: u8 = 0xff;
 /// The same for an endpoint that one client avoids.
@@ -483,6 +484,7 @@ pub(crate) mod mode {
 pub(crate) mod flag {
     /// A packet has passed since the last sweep.
     pub(crate) const ACTIVE: [u32; 2] = [1, 1 << 1];
+    pub(crate) const ANY_ACTIVE: u32 = ACTIVE[0] | ACTIVE[1];
     /// This node has seen the latest packets, so its sequence number is current.
     pub(crate) const SEEN: [u32; 2] = [1 << 2, 1 << 3];
     /// The sequence number is set.
@@ -650,6 +652,7 @@ pub(crate) mod event {
     pub(crate) const SYN: u32 = 7;
     pub(crate) const SYN_ANSWERED: u32 = 8;
     pub(crate) const STRAY: u32 = 9;
+    pub(crate) const UNVERIFIED_RESET: u32 = 10;
 }
 
 /// [`TraceFilter::flags`], [`TraceEvent::kind`] and [`TraceEvent::action`].
@@ -904,6 +907,16 @@ impl Flow {
 
     pub(crate) fn is_affinity_entry(&self) -> bool {
         self.mapping.mode == mode::AFFINITY
+    }
+
+    /// Whether it is in use, and has neither closed nor left the index.
+    pub(crate) fn is_open(&self) -> bool {
+        self.has(flag::USED) && !self.has(flag::CLOSED | flag::UNLINKED)
+    }
+
+    /// The proxy keeps the session of a QUIC flow.
+    pub(crate) fn is_session(&self) -> bool {
+        !self.is_affinity_entry() && !self.is_quic()
     }
 
     pub(crate) fn has_cookie_flag(&self, flag: u8) -> bool {

@@ -68,7 +68,7 @@ fn trace(tracer: &Tracer, report: &Report) {
 
 fn session(report: &Report) -> ExternalSession {
     ExternalSession {
-        id: report.row.endpoint.map(|_| report.row.id),
+        id: report.row.endpoint.map(|_| (report.row.id, report.row.uid)),
         socket: report.socket,
         listener: Arc::clone(&report.row.listener),
         route: Arc::clone(&report.row.route),
@@ -135,5 +135,7 @@ fn close_reason(reason: Reason) -> CloseReason {
         Reason::FlowLimit => CloseReason::FlowLimit,
         Reason::PortsExhausted => CloseReason::PortsExhausted,
         Reason::Overload => CloseReason::Overload,
+        Reason::NodeShutdown => CloseReason::NodeShutdown,
+        Reason::EndNotSeen => CloseReason::EndNotSeen,
     }
 }

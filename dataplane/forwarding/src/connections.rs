@@ -3,12 +3,13 @@
 //! If the node is lost, a peer tells their clients (`engine/tickles.rs`). They travel in the replication stream like flows: first a snapshot,
 //! then a log of changes. The proxy lists only those that have lasted a moment, so short connections cause no traffic.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use guideway_accounting::handover::ProxiedConnection;
+use guideway_plan::change_log::ChangeLog;
 use guideway_plan::diagnosis::Subject;
 use guideway_plan::plan::ListenerName;
 use serde::{Deserialize, Serialize};
@@ -89,12 +90,11 @@ pub(crate) struct List {
     /// The references to an entry count the route's connections.
     routes: BTreeMap<(Arc<ListenerName>, Arc<str>), Arc<()>>,
     pub(crate) floating: BTreeSet<IpAddr>,
-    log: VecDeque<(Connection, bool)>,
-    /// The position of the log's first change.
-    first: u64,
-    /// A time, and the end of the log then.
-    mark: (i64, u64),
+    /// Each with whether it is open.
+    log: ChangeLog<(Connection, bool), LOG_CHANGES>,
     has_inherited: bool,
+    /// When unused routes were last dropped.
+    trimmed: i64,
 }
 
 impl List {
@@ -115,22 +115,14 @@ impl List {
             *known = route.or(known.take());
         } else if self.open.len() < MAX_CONNECTIONS {
             self.open.insert(connection, route);
-            self.push(connection, true);
+            self.log.push((connection, true));
         }
     }
 
     fn remove(&mut self, connection: Connection) {
         if self.open.remove(&connection).is_some() {
-            self.push(connection, false);
+            self.log.push((connection, false));
         }
-    }
-
-    fn push(&mut self, connection: Connection, is_open: bool) {
-        if self.log.len() == LOG_CHANGES {
-            self.log.pop_front();
-            self.first += 1;
-        }
-        self.log.push_back((connection, is_open));
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -141,19 +133,17 @@ impl List {
     pub(crate) fn end(&self) -> Cursor {
         Cursor {
             list: self.id,
-            position: self.first + self.log.len() as u64,
+            position: self.log.end(),
             snapshot: None,
         }
     }
 
     /// Drops old changes and unused routes.
     pub(crate) fn trim(&mut self, now: i64) {
-        if now >= self.mark.0 + LOG_AGE {
-            let old = self.mark.1.saturating_sub(self.first);
-            self.log.drain(..usize::try_from(old).unwrap_or(0));
-            self.log.shrink_to_fit();
-            self.first += old;
-            self.mark = (now, self.end().position);
+        self.log.mark(now);
+        self.log.drop_until(now - LOG_AGE);
+        if now >= self.trimmed + LOG_AGE {
+            self.trimmed = now;
             self.routes.retain(|_, route| Arc::strong_count(route) > 1);
         }
     }
@@ -169,11 +159,9 @@ impl List {
 
     pub(crate) fn read(&self, cursor: Option<Cursor>) -> Update {
         let end = self.end();
-        let resumed =
-            cursor.filter(|cursor| cursor.list == self.id && (self.first..=end.position).contains(&cursor.position));
+        let resumed = cursor.filter(|cursor| cursor.list == self.id && self.log.has(cursor.position));
         let mut next = resumed.unwrap_or(end);
-        let skipped = usize::try_from(next.position - self.first).unwrap_or(usize::MAX);
-        let mut changes = Vec::from_iter(self.log.iter().skip(skipped).take(BATCH).copied());
+        let mut changes = self.log.since(next.position, BATCH);
         next.position += changes.len() as u64;
         if resumed.is_none() || next.snapshot.is_some() {
             let rest = (
@@ -219,7 +207,7 @@ impl List {
     pub(crate) fn forget_inherited(&mut self) {
         let (inherited, own) = (std::mem::take(&mut self.open).into_iter()).partition(|(_, route)| route.is_none());
         self.open = own;
-        BTreeMap::into_keys(inherited).for_each(|connection| self.push(connection, false));
+        BTreeMap::into_keys(inherited).for_each(|connection| self.log.push((connection, false)));
         self.has_inherited = false;
     }
 }

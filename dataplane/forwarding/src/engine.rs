@@ -4,6 +4,7 @@ mod addresses;
 mod affinity;
 mod auto;
 mod bypass;
+mod custody;
 mod endpoint_probes;
 mod events;
 mod findings;
@@ -60,7 +61,7 @@ use self::auto::AutoModes;
 use self::endpoint_probes::EndpointProbes;
 use self::firewall::Firewall;
 use self::floods::Floods;
-use self::flow_table::{FlowTable, import_new};
+use self::flow_table::{FlowTable, Pass, import_new};
 pub(crate) use self::flow_table::{Handovers, Readmit, Sweep};
 use self::keys::RecordKey;
 pub(crate) use self::keys::exporter_has_program;
@@ -77,6 +78,7 @@ pub(crate) use self::table_store::{Avoided, Batch};
 use self::tickles::Tickles;
 use crate::connections::SharedList;
 use crate::kernel::{Attachments, Kernel, LoadError, Slots};
+use crate::lifecycle::Receipts;
 use crate::lifetime::SECOND;
 use crate::metrics::Metrics;
 use crate::problem::HostProblem;
@@ -124,6 +126,9 @@ pub(crate) struct Inputs {
     /// The port of each peer's transport.
     pub(crate) peer_ports: BTreeMap<NodeId, u16>,
     peers: BTreeMap<NodeId, Peer>,
+    receipts: Receipts,
+    /// When each floating address last changed its holders.
+    moved: BTreeMap<IpAddr, i64>,
     /// When the peers' timeouts were last checked.
     connections_updated: i64,
 }
@@ -153,6 +158,8 @@ pub(crate) struct Engine {
     pub(crate) proxy_sources: Arc<ArcSwapOption<ProxySources>>,
     pub(crate) tracer: Option<Arc<Tracer>>,
     last_change: idle::LastChange,
+    /// When a node that stops last published a flow for that reason.
+    retired: Option<i64>,
     /// When new results of probes may next change the routes in mode Auto.
     next_decisions: i64,
     metrics: Metrics,
@@ -210,6 +217,8 @@ impl Engine {
                 tickles: Tickles::default(),
                 peer_ports: BTreeMap::new(),
                 peers: BTreeMap::new(),
+                receipts: Receipts::default(),
+                moved: BTreeMap::new(),
                 connections_updated: now(),
             },
             running: None,
@@ -225,6 +234,7 @@ impl Engine {
             proxy_sources: Arc::default(),
             tracer: None,
             last_change: idle::LastChange::default(),
+            retired: None,
             next_decisions: 0,
             metrics: Metrics::register(),
         }
@@ -232,7 +242,7 @@ impl Engine {
 
     pub(crate) fn set_cluster(&mut self, cluster: Cluster) {
         let inputs = &mut self.inputs;
-        inputs.has_cluster = true;
+        let had_cluster = std::mem::replace(&mut inputs.has_cluster, true);
         if inputs.cluster == cluster {
             return;
         }
@@ -248,6 +258,11 @@ impl Engine {
         inputs.local.extend(&cluster.held);
         inputs.connections.lock().floating = cluster.addresses.keys().copied().collect();
         let moved = &inputs.cluster.held ^ &cluster.held;
+        inputs.note_moves(moved.iter().copied().filter(|_| had_cluster), now());
+        inputs
+            .moved
+            .retain(|address, _| cluster.addresses.contains_key(address));
+        (inputs.receipts).retain(|peer| cluster.peers.contains_key(&NodeId(peer.into())));
         inputs.tickles.forget_resets(&moved);
         if let Some(running) = self.running.as_mut().filter(|_| !moved.is_empty()) {
             running.flows.takeovers.restart(&moved, now());
@@ -366,9 +381,12 @@ impl Engine {
         running.program(&self.inputs)?;
         if let Some(inherited) = &self.inherited {
             running.flows.stream.readers.was_copied = true;
-            running
-                .import
-                .import_all(&mut running.flows, &mut running.program, inherited);
+            self.inputs.receipts.is_inherited = true;
+            (running.import).import_all(
+                &mut running.flows,
+                &mut Pass::new(&mut running.program, &self.inputs),
+                inherited,
+            );
         }
         if !self.is_standing_by {
             running.attach(&self.inputs)?;
@@ -395,16 +413,16 @@ impl Engine {
         running.attachments = Attachments::default();
         // The other program creates flows until the moment that it is replaced.
         let began = now();
-        inherited
-            .iter()
-            .for_each(|table| import_new(&mut running.flows, &mut running.program, table, running.import.imported));
+        if let Some(table) = &inherited {
+            let mut pass = Pass::new(&mut running.program, &self.inputs);
+            import_new(&mut running.flows, &mut pass, table, running.import.imported);
+        }
         // The lease dates from before the lock was taken.
         self.is_stale = running.renew(&self.inputs).is_err() | running.attach(&self.inputs).is_err();
         if let Some(table) = inherited {
-            import_new(&mut running.flows, &mut running.program, &table, began);
-            running
-                .import
-                .begin_catch_up(&mut running.flows, &mut running.program, table);
+            let mut pass = Pass::new(&mut running.program, &self.inputs);
+            import_new(&mut running.flows, &mut pass, &table, began);
+            running.import.begin_catch_up(&mut running.flows, &mut pass, table);
         }
         running.flows.handovers.resume();
     }
@@ -426,12 +444,11 @@ impl Engine {
         if self.inputs.peers.values().any(|peer| !peer.is_connected) {
             running.flows.stream.log.keep_for_absent_peer(now());
         }
-        running.flows.stream.log.trim(now());
-        running.flows.takeovers.expire(now());
+        running.flows.expire(now());
         if !self.is_standing_by {
             running.flows.close_quic_flows(&mut running.program, &self.inputs);
             running.flows.follow_idle_closes(&mut running.program);
-            running.flows.orphans.probe(&mut running.program, &self.inputs);
+            (running.flows).run_timers(&mut Pass::new(&mut running.program, &self.inputs));
             running.probes.probe(&mut running.program, &self.inputs);
             running
                 .endpoint_probes

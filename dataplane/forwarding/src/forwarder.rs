@@ -3,6 +3,7 @@
 mod handover;
 mod preload;
 mod proxied;
+mod stopping;
 mod threads;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,12 +35,13 @@ use crate::kernel::{LoadError, Slots, TestRun};
 use crate::problem::{HostProblem, ProbeResults};
 use crate::session::{Observer, Reason};
 use crate::settings::{Cluster, Config};
-use crate::stream;
+use crate::stream::Format;
 
 /// Forwards the plan's NAT and DirectReturn listeners, and gives proxied connections their second chance. It needs no privileges
 /// until there is a floating address or a forwarded listener. Dropping it removes the program from the interfaces.
 pub struct Forwarder {
     shared: Arc<Shared>,
+    observer: Arc<dyn Observer>,
     filter: Mutex<PlanFilter>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -102,6 +104,7 @@ impl Forwarder {
         let (sweeper, surveyor) = (Arc::clone(&shared), Arc::clone(&shared));
         let mut forwarder = Forwarder {
             shared,
+            observer: Arc::clone(&observer),
             filter: Mutex::new(Services::filter()),
             threads: Vec::new(),
         };
@@ -409,7 +412,7 @@ impl Forwarder {
 
     /// Whether a peer's message is a request of the replication stream.
     pub fn is_request(message: &[u8]) -> bool {
-        message.first() == Some(&stream::VERSION)
+        Format::of_request(message).is_some()
     }
 
     /// The next request to a peer; `None` while the program is not loaded. One request to a peer may be under way at a time.
@@ -477,7 +480,8 @@ impl Forwarder {
         self.shared.engine().detail(id)
     }
 
-    /// Closes a session on all nodes, and resets both sides of a connection. Returns whether it was alive.
+    /// Closes a session on all nodes, and resets both sides of a connection. Returns whether it was alive. Right after a takeover, that
+    /// waits for the peers, and only the listing changes at once.
     pub fn close_session(&self, id: LocalSessionId, reason: Reason) -> bool {
         self.shared.engine().close(id, reason)
     }

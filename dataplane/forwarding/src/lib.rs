@@ -2,7 +2,7 @@
 //!
 //! The program in `bpf/` forwards packets, creates flows and sends each new mapping to the other nodes. This crate loads it, fills its
 //! maps from the plan, ends flows, and keeps the flow tables of all nodes alike through a stream that the caller transports.
-//! `lifetime`, `shares` and `tables` are pure. [`Forwarder`] is the entry point.
+//! `lifecycle`, `lifetime`, `shares` and `tables` are pure. [`Forwarder`] is the entry point.
 //!
 //! Behind one lock, `engine::Engine` has the desired state and, once the program is loaded, its parts (`src/engine/running.rs`). Each
 //! part owns the state of one job: the flow table, the listeners, the addresses, or a kind of probe.
@@ -20,7 +20,7 @@
 //! (`bpf/local.h`).
 //!
 //! User space compiles pools into the program's tables (`src/tables.rs`), and refuses what needs the proxy (`src/support.rs`). It maps the
-//! flow table into memory and sweeps it to report and end sessions (`src/engine/flow_table/sweep.rs`, `src/lifetime.rs`). Most sweeps read
+//! flow table into memory and sweeps it to report and end sessions (`src/engine/flow_table/sweep.rs`, `src/lifecycle.rs`). Most sweeps read
 //! only the flows that are due or marked in a dirty bitmap (`src/kernel/dirty.rs`). `node` carries the replication stream (`src/stream.rs`)
 //! over the peer transport (ADR 0031). The compiled object is committed, so a build needs no clang.
 //!
@@ -70,6 +70,7 @@ mod engine;
 mod forwarder;
 mod host;
 mod kernel;
+mod lifecycle;
 mod lifetime;
 pub mod metrics;
 mod offsets;

@@ -128,10 +128,13 @@ pub(crate) fn is_abandoned(flow: &Flow, now: impl FnOnce() -> i64) -> bool {
 
 /// How long a session has lasted that its own packets have ended. The sweep notices that later.
 pub(crate) fn duration(flow: &Flow, reason: Reason) -> Option<Duration> {
-    use Reason::{BackendFin, BackendRst, ClientFin, ClientRst, RepliesDone};
+    use Reason::{BackendFin, BackendRst, ClientFin, ClientRst, EndNotSeen, RepliesDone};
     let nanoseconds = u64::try_from(flow.seen - flow.created).unwrap_or(0);
-    matches!(reason, ClientFin | BackendFin | ClientRst | BackendRst | RepliesDone)
-        .then(|| Duration::from_nanos(nanoseconds))
+    matches!(
+        reason,
+        ClientFin | BackendFin | ClientRst | BackendRst | RepliesDone | EndNotSeen
+    )
+    .then(|| Duration::from_nanos(nanoseconds))
 }
 
 /// When the mapping of a flow that was `closed` at that time is removed. During an outage, data and FINs are retransmitted at intervals
@@ -147,6 +150,7 @@ pub(crate) fn end_of_linger(flow: &Flow, closed: i64, is_table_nearly_full: bool
     flow.seen + linger
 }
 
+/// The verdict on a flow that is open.
 pub(crate) fn judge(flow: &Flow, terms: &FlowSettings, situation: &Situation) -> Verdict {
     let until = |deadline: i64, verdict| {
         if situation.now < deadline {
@@ -155,12 +159,6 @@ pub(crate) fn judge(flow: &Flow, terms: &FlowSettings, situation: &Situation) ->
             verdict
         }
     };
-    if flow.has(flag::CLOSED) {
-        return until(
-            end_of_linger(flow, flow.seen, situation.is_table_nearly_full),
-            Verdict::Forget,
-        );
-    }
     let is_half_closed = is_half_closed(flow);
     let makes_room = situation.is_half_open_budget_low && !flow.is_assured() && !flow.is_affinity_entry();
     let silence = silence(flow, terms, situation, makes_room);
@@ -175,9 +173,8 @@ pub(crate) fn judge(flow: &Flow, terms: &FlowSettings, situation: &Situation) ->
         return until(flow.seen + silence + margin, Verdict::Forget);
     }
     if let Some(reason) = ending(flow).or(terms.gone) {
-        // A short connection is a session only once its handshake is verified. If it has changed nodes, its first node has yet to report
-        // the bytes that it has counted.
-        if awaits_verification(flow) || (flow.term > 0 && terms.gone.is_none()) {
+        // A short connection is a session only once its handshake is verified.
+        if awaits_verification(flow) {
             return until(flow.created + 2 * REPORT_DELAY, Verdict::Close(reason));
         }
         return Verdict::Close(reason);
@@ -271,29 +268,6 @@ mod tests {
     }
 
     #[test]
-    fn short_connection_that_has_changed_nodes_waits_for_the_first_nodes_counts() {
-        let verdict = |term, now| {
-            let mut flow = Flow {
-                flags: flag::FIN[FROM_CLIENT] | flag::FIN[FROM_ENDPOINT],
-                term,
-                ..Flow::default()
-            };
-            (flow.mapping.mode, flow.mapping.client.protocol) = (mode::NAT, TCP);
-            let situation = Situation {
-                now,
-                is_carrier: true,
-                ..Situation::default()
-            };
-            judge(&flow, &TERMS, &situation)
-        };
-        let closed = Verdict::Close(Reason::ClientFin);
-        assert_eq!(
-            [verdict(0, 0), verdict(1, 0), verdict(1, 2 * SECOND)],
-            [closed, Verdict::Keep(2 * SECOND), closed]
-        );
-    }
-
-    #[test]
     fn fin_timeouts_apply_to_half_closed_flows_and_outlast_retransmissions() {
         let settings = BackendSettings {
             client_fin_timeout: Some(Duration::ZERO),
@@ -323,6 +297,12 @@ mod tests {
             ..Flow::default()
         };
         assert_eq!(end_of_linger(&flow, 0, false), LINGER);
+        let mut half_closed = Flow {
+            flags: flag::CLOSED | flag::FIN[FROM_CLIENT],
+            ..flow
+        };
+        half_closed.mapping.mode = mode::DIRECT_RETURN;
+        assert_eq!(end_of_linger(&half_closed, 0, false), 60 * SECOND);
         flow.mapping.why = crate::abi::LEASED;
         assert!(end_of_linger(&flow, 0, false) > 120 * SECOND);
         assert_eq!(end_of_linger(&flow, 0, true), UNDER_PRESSURE);
@@ -371,9 +351,7 @@ mod tests {
             ),
             (mode::NAT, flag::RST[0], 0, Verdict::Close(Reason::ClientRst)),
             (mode::NAT, flag::RST[1], 0, Verdict::Close(Reason::BackendRst)),
-            (mode::NAT, flag::CLOSED, 5, Verdict::Forget),
             (mode::DIRECT_RETURN, flag::FIN[0], 5, Verdict::Close(Reason::ClientFin)),
-            (mode::DIRECT_RETURN, flag::FIN[0] | flag::CLOSED, 5, keep(60)),
         ] {
             assert_eq!(
                 verdict(mode, flags, true, second),

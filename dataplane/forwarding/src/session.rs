@@ -66,7 +66,7 @@ pub struct Report {
     pub labels: Option<Arc<SessionLabels>>,
     /// The event.
     pub event: Event,
-    /// Whether the row's count of the endpoint's bytes is known. It is not with DirectReturn, or if a lost node has taken it along.
+    /// Whether the row's count of the endpoint's bytes is known. It is not with DirectReturn.
     pub counts_replies: bool,
     /// Whether the endpoint has sent the first FIN or reset.
     pub has_endpoint_ended_first: bool,
@@ -112,7 +112,7 @@ pub enum Failure {
     TimedOut,
 }
 
-/// Why a session ended or was refused. Each is the proxy's close reason of the same name.
+/// Why a session ended or was refused. Each is the close reason of the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "docs/reference/access-log.md describes the close reasons")]
 pub enum Reason {
@@ -141,6 +141,8 @@ pub enum Reason {
     Banned,
     ClientPortConflict,
     Rebalanced,
+    NodeShutdown,
+    EndNotSeen,
 }
 
 /// Reports to both observers, in order.

@@ -1,8 +1,10 @@
-//! The replication stream: its messages, and the log that it is read from. Pure.
+//! The messages of the replication stream. Pure.
 //!
 //! Each node pulls from each other node: first a snapshot of the whole table, then the log of changes. A change is the flow's whole
 //! state, so applying one twice does no harm. The stream repairs lost records, carries counters and deletions, and distributes the keys
 //! of the records. Its transport must be authenticated and confidential.
+
+pub(crate) mod level_11;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -14,29 +16,16 @@ use serde::{Deserialize, Serialize};
 use crate::abi::Flow;
 use crate::connections;
 use crate::engine::AutoKey;
-use crate::lifetime::SECOND;
+use crate::lifecycle::Progress;
 
-/// The first byte of a request, and the version of the messages and of [`Flow`]. No JSON document begins with it.
-pub(crate) const VERSION: u8 = 1;
-
-/// The first byte of a message that [`with_auto`] has extended.
-const AUTO_VERSION: u8 = 2;
-
-/// The first byte of a response that [`with_labels`] has extended.
-const LABELS_VERSION: u8 = 3;
-
-/// The first byte of a response that [`with_proxied`] has extended, and of the block with which a request asks for that.
-const PROXIED_VERSION: u8 = 4;
+/// The first byte of a message, and the version of its types and of [`Flow`]. No other request of a peer begins with it.
+const VERSION: u8 = 5;
 
 /// The labels of flows that were handed over, by flow ID.
 pub(crate) type Labels = Vec<(u64, Arc<SessionLabels>)>;
 
 /// Flows in one response.
 pub(crate) const BATCH: usize = 4096;
-
-/// Changes that the log keeps, and for how long. A reader that falls further behind starts again with a snapshot.
-const LOG_CHANGES: usize = 131_072;
-pub(crate) const LOG_AGE: i64 = 10 * SECOND;
 
 /// A reader's position in the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,13 +37,20 @@ pub(crate) struct Cursor {
     pub(crate) position: u64,
 }
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Request {
-    pub(crate) wants_flows: bool,
-    pub(crate) cursor: Option<Cursor>,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Format {
+    Level11,
+    Current,
 }
 
-/// A node's status, sent in every response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Request {
+    pub(crate) wants_flows: bool,
+    pub(crate) flows: Option<Cursor>,
+    pub(crate) connections: Option<connections::Cursor>,
+}
+
+/// A node's status, sent in every response. The sections of an upgrade have it without the skipped fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Status {
     /// Whether its program is attached.
@@ -69,13 +65,13 @@ pub(crate) struct Status {
     pub(crate) local: BTreeSet<IpAddr>,
     /// The addresses of its interfaces.
     pub(crate) addresses: Vec<IpAddr>,
-    /// The listeners in mode Auto that it forwards. [`with_auto`] encodes them.
+    /// The listeners in mode Auto that it forwards.
     #[serde(skip)]
     pub(crate) auto_nat: BTreeSet<AutoKey>,
-    /// The listeners in mode Auto whose probes have failed. [`with_proxied`] encodes them.
+    /// The listeners in mode Auto whose probes have failed.
     #[serde(skip)]
     pub(crate) auto_failed: BTreeSet<AutoKey>,
-    /// The endpoints on the node itself, and whether each answers its NAT source address. [`with_auto`] encodes them too.
+    /// The endpoints on the node itself, and whether each answers its NAT source address.
     #[serde(skip)]
     pub(crate) local_endpoints: BTreeMap<SocketAddr, bool>,
 }
@@ -101,10 +97,6 @@ impl Status {
     }
 }
 
-/// The fields of a [`Status`] that a prefix carries.
-type Extension = (BTreeSet<AutoKey>, BTreeMap<SocketAddr, bool>);
-
-/// A response, which flows follow.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Header {
     pub(crate) status: Status,
@@ -116,164 +108,87 @@ pub(crate) struct Header {
     pub(crate) has_more: bool,
 }
 
-pub(crate) fn encode(message: &impl Serialize, flows: &[Flow]) -> Vec<u8> {
-    let mut bytes = postcard::to_extend(message, vec![VERSION]).unwrap_or_default();
-    bytes.extend_from_slice(bytemuck::cast_slice(flows));
-    bytes
-}
-
-pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<(T, Vec<Flow>)> {
-    let (message, rest) = postcard::take_from_bytes(bytes.strip_prefix(&[VERSION])?).ok()?;
-    let (flows, remainder) = rest.as_chunks::<{ size_of::<Flow>() }>();
-    let flows = flows.iter().map(|flow| bytemuck::pod_read_unaligned(flow));
-    remainder.is_empty().then(|| (message, flows.collect()))
-}
-
-/// Prefixes a message with the [`Extension`] of each of its statuses, unless all are empty.
-pub(crate) fn with_auto<'a>(message: Vec<u8>, statuses: impl IntoIterator<Item = &'a Status>) -> Vec<u8> {
-    let sets = Vec::from_iter((statuses.into_iter()).map(|status| (&status.auto_nat, &status.local_endpoints)));
-    if sets
-        .iter()
-        .all(|(auto_nat, endpoints)| auto_nat.is_empty() && endpoints.is_empty())
-    {
-        return message;
-    }
-    [
-        postcard::to_extend(&sets, vec![AUTO_VERSION]).unwrap_or_default(),
-        message,
-    ]
-    .concat()
-}
-
-/// The inverse of [`with_auto`].
-pub(crate) fn split_auto(bytes: &[u8]) -> Option<(Vec<Extension>, &[u8])> {
-    match bytes.strip_prefix(&[AUTO_VERSION]) {
-        Some(extended) => postcard::take_from_bytes(extended).ok(),
-        None => Some((Vec::new(), bytes)),
-    }
-}
-
-/// Prefixes a response with labels, if there are any.
-pub(crate) fn with_labels(response: Vec<u8>, labels: &Labels) -> Vec<u8> {
-    if labels.is_empty() {
-        return response;
-    }
-    [
-        postcard::to_extend(labels, vec![LABELS_VERSION]).unwrap_or_default(),
-        response,
-    ]
-    .concat()
-}
-
-/// The inverse of [`with_labels`].
-pub(crate) fn split_labels(bytes: &[u8]) -> Option<(Labels, &[u8])> {
-    match bytes.strip_prefix(&[LABELS_VERSION]) {
-        Some(extended) => postcard::take_from_bytes(extended).ok(),
-        None => Some((Vec::new(), bytes)),
-    }
-}
-
-/// The part of a response about the sender's proxy.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Proxied {
-    pub(crate) auto_failed: BTreeSet<AutoKey>,
+pub(crate) struct Response {
+    pub(crate) header: Header,
+    /// `None` at cluster level 11.
+    pub(crate) progress: Option<Progress>,
+    pub(crate) labels: Labels,
     pub(crate) connections: connections::Update,
+    /// They follow the message as they are in the table.
+    #[serde(skip)]
+    pub(crate) flows: Vec<Flow>,
 }
 
-/// A request with the cursor for [`Proxied`], which takes the place of one flow.
-pub(crate) fn encode_request(request: &Request, cursor: Option<connections::Cursor>) -> Vec<u8> {
-    let mut block = postcard::to_extend(&cursor, vec![PROXIED_VERSION]).unwrap_or_default();
-    block.resize(size_of::<Flow>(), 0);
-    encode(request, &[bytemuck::pod_read_unaligned(&block)])
-}
-
-/// The inverse of [`encode_request`].
-pub(crate) fn decode_request(bytes: &[u8]) -> Option<(Request, Option<connections::Cursor>)> {
-    let (request, blocks) = decode::<Request>(bytes)?;
-    let cursor = bytemuck::bytes_of(blocks.first()?).strip_prefix(&[PROXIED_VERSION])?;
-    Some((request, postcard::from_bytes(cursor).ok()?))
-}
-
-/// Prefixes a response with the part about the sender's proxy.
-pub(crate) fn with_proxied(response: Vec<u8>, proxied: &Proxied) -> Vec<u8> {
-    let prefix = postcard::to_extend(proxied, vec![PROXIED_VERSION]).unwrap_or_default();
-    [prefix, response].concat()
-}
-
-/// The inverse of [`with_proxied`].
-pub(crate) fn split_proxied(bytes: &[u8]) -> Option<(Proxied, &[u8])> {
-    postcard::take_from_bytes(bytes.strip_prefix(&[PROXIED_VERSION])?).ok()
-}
-
-pub(crate) fn decode_response(bytes: &[u8]) -> Option<(Header, Vec<Flow>)> {
-    let (mut sets, message) = split_auto(bytes)?;
-    let (mut header, flows) = decode::<Header>(message)?;
-    (header.status.auto_nat, header.status.local_endpoints) = sets.pop().unwrap_or_default();
-    Some((header, flows))
-}
-
-#[derive(Debug, Default)]
-pub(crate) struct Log {
-    /// Each with the time at which it was added. A `VecDeque` would leave its smaller buffers in the heap as it grows.
-    changes: imbl::Vector<(i64, Flow)>,
-    first: u64,
-    /// Until then no change is dropped for its age.
-    kept_until: i64,
-    /// The IDs of the flows that have closed in that time, in two generations of at most [`LOG_CHANGES`].
-    closed: [BTreeSet<u64>; 2],
-}
-
-impl Log {
-    pub(crate) fn push(&mut self, now: i64, flow: Flow) {
-        if self.changes.len() == LOG_CHANGES {
-            self.changes.pop_front();
-            self.first += 1;
+impl Format {
+    /// `None` if the message is no request of the stream.
+    pub(crate) fn of_request(bytes: &[u8]) -> Option<Format> {
+        match *bytes.first()? {
+            VERSION => Some(Format::Current),
+            level_11::VERSION => Some(Format::Level11),
+            _ => None,
         }
-        self.changes.push_back((now, flow));
     }
+}
 
-    /// A peer that returns from a partition needs the closes that it has missed, and a snapshot has only the latest.
-    pub(crate) fn keep_for_absent_peer(&mut self, now: i64) {
-        self.kept_until = now + LOG_AGE;
-    }
-
-    /// An absent peer's log has older changes of the flow, which may arrive after the table has forgotten it.
-    pub(crate) fn remember_close(&mut self, now: i64, flow: &Flow) {
-        if now >= self.kept_until || !flow.is_closed_for_good() {
-            return;
-        }
-        if self.closed[0].len() == LOG_CHANGES {
-            self.closed[1] = std::mem::take(&mut self.closed[0]);
-        }
-        self.closed[0].insert(flow.mapping.id);
-    }
-
-    pub(crate) fn remembers_close(&self, flow: &Flow) -> bool {
-        self.closed.iter().any(|ids| ids.contains(&flow.mapping.id))
-    }
-
-    pub(crate) fn trim(&mut self, now: i64) {
-        if now < self.kept_until {
-            return;
-        }
-        self.closed = Default::default();
-        while self.changes.front().is_some_and(|(added, _)| *added < now - LOG_AGE) {
-            self.changes.pop_front();
-            self.first += 1;
+impl Request {
+    pub(crate) fn encode(&self, format: Format) -> Vec<u8> {
+        match format {
+            Format::Level11 => level_11::encode_request(self),
+            Format::Current => postcard::to_extend(self, vec![VERSION]).unwrap_or_default(),
         }
     }
 
-    pub(crate) fn end(&self) -> u64 {
-        self.first + self.changes.len() as u64
+    /// The response must have the same format.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<(Request, Format)> {
+        let format = Format::of_request(bytes)?;
+        let request = match format {
+            Format::Level11 => level_11::decode_request(bytes)?,
+            Format::Current => postcard::from_bytes(bytes.get(1..)?).ok()?,
+        };
+        Some((request, format))
+    }
+}
+
+impl Response {
+    pub(crate) fn encode(self, format: Format) -> Vec<u8> {
+        if format == Format::Level11 {
+            return level_11::encode_response(self);
+        }
+        let status = &self.header.status;
+        let uids = Vec::from_iter(self.labels.iter().map(|(_, labels)| labels.uid));
+        let message = (
+            &self,
+            uids,
+            &status.auto_nat,
+            &status.auto_failed,
+            &status.local_endpoints,
+        );
+        let mut bytes = postcard::to_extend(&message, vec![VERSION]).unwrap_or_default();
+        bytes.extend_from_slice(bytemuck::cast_slice(&self.flows));
+        bytes
     }
 
-    /// At most `most` changes from a position on; `None` if the log no longer has it.
-    pub(crate) fn since(&self, position: u64, most: usize) -> Option<Vec<Flow>> {
-        let skipped = usize::try_from(position.checked_sub(self.first)?).ok()?;
-        let indexes = (skipped <= self.changes.len()).then_some(skipped..self.changes.len())?;
-        let mut changes = self.changes.focus();
-        Some(indexes.take(most).map(|index| changes.index(index).1).collect())
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Response> {
+        let Some(bytes) = bytes.strip_prefix(&[VERSION]) else {
+            return level_11::decode_response(bytes);
+        };
+        let ((mut response, uids, auto_nat, auto_failed, local_endpoints), rest): ((Response, Vec<_>, _, _, _), _) =
+            postcard::take_from_bytes(bytes).ok()?;
+        for ((_, labels), uid) in response.labels.iter_mut().zip(uids) {
+            Arc::make_mut(labels).uid = uid;
+        }
+        let status = &mut response.header.status;
+        (status.auto_nat, status.auto_failed, status.local_endpoints) = (auto_nat, auto_failed, local_endpoints);
+        response.flows = read_flows(rest)?;
+        Some(response)
     }
+}
+
+fn read_flows(bytes: &[u8]) -> Option<Vec<Flow>> {
+    let (flows, remainder) = bytes.as_chunks::<{ size_of::<Flow>() }>();
+    let flows = flows.iter().map(|flow| bytemuck::pod_read_unaligned(flow));
+    remainder.is_empty().then(|| flows.collect())
 }
 
 #[cfg(test)]
@@ -281,87 +196,48 @@ mod tests {
     use guideway_plan::node::{BindAddress, Protocol, SocketKey};
 
     use super::*;
-    use crate::abi::flag;
+    use crate::connections::SharedList;
 
     #[test]
-    fn closes_are_remembered_while_a_peer_is_absent_unless_they_are_timeouts() {
-        let flows = [(1, flag::CLOSED), (2, flag::CLOSED | flag::EXPIRED), (3, 0)].map(|(id, flags)| {
-            let mut flow = Flow::default();
-            (flow.mapping.id, flow.flags) = (id, flags);
-            flow
-        });
-        let mut log = Log::default();
-        let remembered = |log: &Log| flows.map(|flow| log.remembers_close(&flow));
-        log.remember_close(0, &flows[0]);
-        assert_eq!(remembered(&log), [false; 3]);
-        log.keep_for_absent_peer(0);
-        flows.iter().for_each(|flow| log.remember_close(1, flow));
-        log.trim(LOG_AGE - 1);
-        assert_eq!(remembered(&log), [true, false, false]);
-        log.trim(LOG_AGE);
-        assert_eq!(remembered(&log), [false; 3]);
-    }
-
-    #[test]
-    fn a_reader_that_falls_behind_is_told_so() {
-        let mut log = Log::default();
-        for term in 0..3 {
-            log.push(
-                i64::from(term) * LOG_AGE,
-                Flow {
-                    term,
-                    ..Flow::default()
-                },
-            );
-        }
-        log.trim(2 * LOG_AGE);
-        let terms = |position| {
-            Some(
-                log.since(position, 9)?
-                    .iter()
-                    .map(|flow| flow.term)
-                    .collect::<Vec<u32>>(),
-            )
-        };
-        assert_eq!([0, 1, 3, 4].map(terms), [None, Some(vec![1, 2]), Some(vec![]), None]);
-    }
-
-    #[test]
-    fn only_auto_listeners_change_the_version() {
+    fn messages_survive_both_formats_and_damaged_ones_are_refused() {
         let socket = SocketKey {
             protocol: Protocol::Tcp,
             address: BindAddress::Exactly([192, 0, 2, 1].into()),
             port: 443,
         };
-        for (auto_nat, version) in [
-            (BTreeSet::new(), VERSION),
-            (BTreeSet::from([(socket, None)]), AUTO_VERSION),
-        ] {
-            let header = Header {
-                status: Status {
-                    auto_nat,
-                    ..Status::default()
-                },
-                now: 1,
-                floor: 2,
-                next: None,
-                has_more: false,
-            };
-            let bytes = with_auto(encode(&header, &[Flow::default()]), [&header.status]);
-            let (decoded, flows) = decode_response(&bytes).expect("valid");
-            assert_eq!((bytes[0], decoded.status, flows.len()), (version, header.status, 1));
-        }
-    }
-
-    #[test]
-    fn a_damaged_message_is_refused() {
+        let (list, listeners) = (SharedList::new(7), BTreeSet::from([(socket, None)]));
         let request = Request {
             wants_flows: true,
-            cursor: None,
+            flows: None,
+            connections: Some(list.lock().end()),
         };
-        let bytes = encode(&request, &[Flow::default()]);
-        assert_eq!(decode::<Request>(&bytes).map(|(_, flows)| flows.len()), Some(1));
-        assert!(decode::<Request>(&bytes[..bytes.len() - 1]).is_none());
-        assert!(decode::<Request>(b"{}").is_none());
+        let status = Status {
+            auto_nat: listeners.clone(),
+            auto_failed: listeners,
+            local_endpoints: [(([192, 0, 2, 1], 80).into(), true)].into(),
+            ..Status::default()
+        };
+        for format in [Format::Level11, Format::Current] {
+            assert_eq!(Request::decode(&request.encode(format)), Some((request, format)));
+            let response = Response {
+                header: Header {
+                    status: status.clone(),
+                    now: 1,
+                    floor: 2,
+                    next: None,
+                    has_more: false,
+                },
+                progress: Some(Progress::default()),
+                labels: Labels::new(),
+                connections: list.lock().read(None),
+                flows: vec![Flow::default()],
+            };
+            let bytes = response.encode(format);
+            let decoded = Response::decode(&bytes).expect("valid");
+            assert_eq!((&decoded.header.status, decoded.flows.len()), (&status, 1));
+            assert_eq!(decoded.progress.is_some(), format == Format::Current);
+            assert!(Response::decode(&bytes[..bytes.len() - 1]).is_none());
+        }
+        assert!(Request::decode(b"{}").is_none());
     }
 }

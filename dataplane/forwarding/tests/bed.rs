@@ -184,6 +184,17 @@ pub(crate) fn exchange([first, second]: &[Node; 2]) {
     second.pull_from(first);
 }
 
+/// Exchanges changes until one node has logged a session and neither lists any.
+pub(crate) fn only_close(nodes: &[Node; 2]) -> Close {
+    let closes = until("the close", || {
+        exchange(nodes);
+        let closes = Vec::from_iter(nodes.iter().filter_map(Node::last_close));
+        (!closes.is_empty() && nodes.iter().all(|node| node.sessions().is_empty())).then_some(closes)
+    });
+    assert_eq!(closes.len(), 1, "{closes:?}");
+    closes[0]
+}
+
 /// The reason of a close, and the bytes from the client and from the endpoint.
 type Close = (Reason, u64, Option<u64>);
 
@@ -260,6 +271,14 @@ impl Node {
         let node = Node::start(1, 4096);
         node.apply(&plan(socket, pool, settings));
         node
+    }
+
+    pub(crate) fn use_level_11_stream(&self) {
+        let own = cluster(self.id.0.try_into().expect("1 or 2"));
+        self.forwarder.set_cluster(Cluster {
+            has_level_11_stream: true,
+            ..own
+        });
     }
 
     pub(crate) fn enter(&self) {

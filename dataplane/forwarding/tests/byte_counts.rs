@@ -1,4 +1,4 @@
-//! A closed session has the true counts, or none, when its packets have passed several nodes. Both nodes hold all addresses, as with BGP.
+//! A closed session has the true counts, or lower bounds, when its packets have passed several nodes. Both nodes hold all addresses, as with BGP.
 
 use std::net::SocketAddr;
 
@@ -8,7 +8,7 @@ use guideway_plan::plan::{ClientSettings, Plan};
 use guideway_plan::values::ForwardingMode;
 
 use crate::bed::frames::{IN, ends, syn, tcp};
-use crate::bed::{Node, active_active, client, exchange, mode, plan, pool, socket, until, vip};
+use crate::bed::{Node, active_active, client, exchange, mode, only_close, plan, pool, socket, until, vip};
 
 type Path = (SocketAddr, SocketAddr, u8);
 
@@ -44,14 +44,6 @@ fn open(nodes: &[Node; 2]) -> (Path, Path) {
     ((client, vip, IN), reply)
 }
 
-/// The reason and the counts with which node 1 logs the session, while it hears of node 2.
-fn closed(nodes: &[Node; 2]) -> (Reason, u64, Option<u64>) {
-    until("the close", || {
-        nodes[0].pull_from(&nodes[1]);
-        nodes[0].last_close()
-    })
-}
-
 /// The greeting passes a third node, which is cut off before it reports.
 #[test]
 fn replies_between_the_handshake_and_the_fin_count_whichever_nodes_saw_those() {
@@ -66,7 +58,7 @@ fn replies_between_the_handshake_and_the_fin_count_whichever_nodes_saw_those() {
         nodes[fin_node].forward(&tcp(reply, "F", (565, Some(101)), &[]));
         nodes[0].forward(&tcp(request, "F", (101, Some(566)), &[]));
         assert_eq!(
-            closed(&nodes),
+            only_close(&nodes),
             (Reason::BackendFin, 0, Some(64)),
             "{syn_ack_node} {fin_node}"
         );
@@ -82,12 +74,12 @@ fn replies_that_move_to_another_node_add_up() {
     nodes[0].forward(&tcp(reply, "", (501, Some(101)), &GREETING));
     nodes[1].forward(&tcp(reply, "F", (565, Some(101)), b"bye"));
     nodes[0].forward(&tcp(request, "F", (101, Some(569)), &[]));
-    assert_eq!(closed(&nodes), (Reason::BackendFin, 0, Some(67)));
+    assert_eq!(only_close(&nodes), (Reason::BackendFin, 0, Some(67)));
 }
 
 /// The replies move to node 2 after the handshake. It is lost, and the answer to a third node's probe reaches node 1.
 #[test]
-fn replies_that_only_a_lost_node_has_seen_are_unknown_and_not_zero() {
+fn replies_that_only_a_lost_node_has_seen_leave_a_lower_bound() {
     let nodes = nodes(ForwardingMode::Nat);
     let (request, reply) = open(&nodes);
     nodes[0].forward(&tcp(reply, "S", (500, Some(101)), &[]));
@@ -99,7 +91,7 @@ fn replies_that_only_a_lost_node_has_seen_are_unknown_and_not_zero() {
     nodes[0].forward(&tcp(request, "R", (102, None), &[]));
     assert_eq!(
         until("the close", || nodes[0].last_close()),
-        (Reason::ClientFin, 0, None)
+        (Reason::EndNotSeen, 0, Some(0))
     );
 }
 
@@ -116,6 +108,6 @@ fn fin_that_only_a_lost_node_has_seen_is_no_byte() {
     nodes[0].forward(&tcp(request, "R", (102, None), &[]));
     assert_eq!(
         until("the close", || nodes[0].last_close()),
-        (Reason::ClientFin, 0, None)
+        (Reason::EndNotSeen, 0, None)
     );
 }

@@ -29,7 +29,7 @@ fn packets_before_a_move_resume_no_session() {
     new.pull_from(&old);
     [ended, open].into_iter().for_each(exchange_packets);
     wait_for_counts(2, 0);
-    new.forward(&tcp((ended.0, vip, IN), "R", (101, None), &[]));
+    new.forward(&tcp((ended.0, vip, IN), "R", (101, Some(501)), &[]));
     new.wait_for(Event::Closed(Reason::ClientRst));
 
     // The second round is that of an address that leaves and returns.

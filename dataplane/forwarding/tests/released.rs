@@ -179,6 +179,7 @@ impl Case {
     }
 
     fn serve(self, node: &Node) {
+        node.use_level_11_stream();
         let leases = self.leases(Duration::from_secs(3600));
         node.forwarder.set_writer_leases(|| leases);
         node.apply(&self.plan());

@@ -15,7 +15,9 @@ use guideway_plan::session::SessionState;
 use guideway_plan::values::ForwardingMode;
 
 use crate::bed::frames::{IN, OUT, ends, syn, tcp, udp};
-use crate::bed::{DROP, Node, REDIRECT, active_active, client, cluster, host, mode, plan, pool, socket, until, vip};
+use crate::bed::{
+    DROP, Node, REDIRECT, active_active, client, cluster, exchange, host, mode, plan, pool, socket, until, vip,
+};
 use crate::dirty_slots::first_slot_flags;
 use crate::packets::connect;
 
@@ -135,6 +137,7 @@ fn a_replayed_or_withheld_record_does_not_bring_a_flow_back() {
     nodes[1].forward(&udp((client, vip, IN), b"x"));
     let id = until("the takeover", || nodes[1].sessions().pop()).id;
     assert!(nodes[1].forwarder.close_session(id, Reason::Killed));
+    nodes[1].wait_for(Event::Closed(Reason::Killed));
     nodes[1].run(&record);
     assert!(!is_known());
 
@@ -289,7 +292,7 @@ fn a_stale_handshake_from_a_peer_fails_no_endpoint() {
         peer.run(&record);
         old.forward(&tcp((endpoint, source, IN), "S", (500, Some(101)), &[]));
         old.forward(&tcp((client, vip, IN), "", (101, Some(501)), &[]));
-        old.forward(&tcp((client, vip, IN), "R", (101, None), &[]));
+        old.forward(&tcp((client, vip, IN), "R", (101, Some(501)), &[]));
         old.wait_for(Event::Closed(Reason::ClientRst));
         let new = Node::start(1, 4096);
         if is_upgrade {
@@ -436,9 +439,12 @@ fn a_quick_restart_does_not_keep_an_ended_session_listed() {
 
 /// Node 1 is cut off after the handshake, and the connection ends there. With ECMP, the answer to a third node's keepalive may reach node 2.
 #[test]
-fn a_reset_after_a_takeover_is_logged_only_if_the_client_still_had_the_connection() {
+fn a_reset_after_a_takeover_is_the_end_only_if_the_client_still_had_the_connection() {
     let (client, vip, pool) = (client(true, 1), vip(true), pool(true, &[1], mode(ForwardingMode::Nat)));
-    for (ack, expected) in [(None, Event::Released), (Some(501), Event::Closed(Reason::ClientRst))] {
+    for (ack, expected) in [
+        (None, Event::Closed(Reason::EndNotSeen)),
+        (Some(501), Event::Closed(Reason::ClientRst)),
+    ] {
         let [first, second] = active_active(&plan(
             socket(true, Protocol::Tcp),
             pool.clone(),
@@ -489,7 +495,7 @@ fn a_takeover_during_a_partition_does_not_bring_a_closed_session_back() {
         let ack = tcp((client, vip, IN), "", (101, Some(501)), &[]);
         second.forward(&ack);
         wait_for(&second, Event::Resumed);
-        first.forward(&tcp((client, vip, IN), "R", (101, None), &[]));
+        first.forward(&tcp((client, vip, IN), "R", (101, Some(501)), &[]));
         wait_for(&first, Event::Closed(Reason::ClientRst));
         // A reset with a wrong number is forwarded, and does not prolong the flow.
         let stray = tcp((endpoint, source, IN), "R", (9999, None), &[]);
@@ -505,6 +511,20 @@ fn a_takeover_during_a_partition_does_not_bring_a_closed_session_back() {
         let states = [&first, &second].map(|node| node.state(client));
         assert_eq!(states, [None, None], "round {round}");
     }
+}
+
+/// Node 1 has not reported the request when the reset reaches node 2, which therefore cannot verify it.
+#[test]
+fn a_reset_right_after_a_move_is_logged_once_with_all_counts() {
+    let (client, vip, pool) = (client(true, 1), vip(true), pool(true, &[1], mode(ForwardingMode::Nat)));
+    let nodes = active_active(&plan(socket(true, Protocol::Tcp), pool, ClientSettings::default()));
+    let (source, endpoint) = connect(&nodes[0], client, vip);
+    nodes[0].wait_for(Event::Opened);
+    exchange(&nodes);
+    nodes[0].forward(&tcp((client, vip, IN), "", (101, Some(501)), b"ping"));
+    nodes[0].forward(&tcp((endpoint, source, IN), "", (501, Some(105)), b"pong!"));
+    nodes[1].forward(&tcp((client, vip, IN), "R", (105, Some(506)), &[]));
+    assert_eq!(crate::bed::only_close(&nodes), (Reason::ClientRst, 4, Some(5)));
 }
 
 #[test]

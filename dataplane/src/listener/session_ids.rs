@@ -2,7 +2,8 @@
 
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::{ProxyOut, ProxyVersion};
-use guideway_plan::session::{LocalSessionId, SessionId};
+use guideway_plan::session::{LocalSessionId, SessionId, SessionUid};
+use guideway_plan::{Incarnation, NodeId};
 
 use crate::core::proxy_protocol::Version;
 use crate::core::slab::Key;
@@ -17,6 +18,16 @@ pub(crate) fn session_name(shared: &Shared, local: LocalSessionId) -> String {
         local,
     };
     id.to_string()
+}
+
+/// The session's ID in the cluster.
+pub(crate) fn session_uid((node, incarnation): (NodeId, Incarnation), local: LocalSessionId) -> SessionUid {
+    SessionId {
+        node,
+        incarnation,
+        local,
+    }
+    .uid()
 }
 
 pub(crate) fn version(out: ProxyOut) -> Version {

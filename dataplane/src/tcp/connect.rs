@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use guideway_accounting::Outcome;
+use guideway_plan::node::Protocol;
 use guideway_plan::session::{Handover, HandoverFailure};
 use rustix::event::epoll::EventFlags;
 use rustix::io::Errno;
@@ -15,6 +16,7 @@ use crate::core::slab::Key;
 use crate::core::time::Micros;
 use crate::io::token::Token;
 use crate::io::{sockets, transparent};
+use crate::listener::session_ids::local_id;
 use crate::state::limits::endpoint_slots::EndpointLimit;
 use crate::tcp::interest::Interest;
 use crate::tcp::kernel_handover::Mark;
@@ -199,7 +201,11 @@ impl Sessions {
             peer: record.proxy_peer(),
             identity: record.tls.as_ref().and_then(|tls| tls.identity.as_ref()),
         };
-        self.stats.connected(&mut record.stats, sockets);
+        (self.stats).connected(
+            &mut record.stats,
+            local_id(Protocol::Tcp, self.worker_index, key),
+            sockets,
+        );
         // Count the bytes that were read early to be linked to the connect.
         if let (Pending::Buffered(first), 0) = (
             &record.pending[Side::Client.index()],

@@ -11,7 +11,7 @@ use crate::core::session::{Half, Side, State};
 use crate::core::slab::{Key, Slab};
 use crate::core::time::Micros;
 use crate::io::sockets::{self, tcp_info};
-use crate::listener::session_ids::local_id;
+use crate::listener::session_ids::{local_id, session_uid};
 use crate::state::Shared;
 use crate::tcp::record::Record;
 
@@ -43,8 +43,10 @@ impl Listing<'_> {
         let record = self.records.get(key)?;
         let session = &record.stats;
         let hello = record.tls.as_ref().and_then(|tls| tls.hello.as_ref());
+        let id = local_id(Protocol::Tcp, self.worker_index, key);
         Some(SessionRow {
-            id: local_id(Protocol::Tcp, self.worker_index, key),
+            id,
+            uid: session_uid(self.shared.config.identity, id),
             listener: Arc::clone(&session.listener.names.listener),
             route: Arc::clone(&session.listener.names.route),
             client: session.client,

@@ -19,6 +19,7 @@ use guideway_plan::plan::Why;
 use guideway_plan::session::{LocalSessionId, Performance, TablePosition};
 use guideway_plan::trace::Step;
 use guideway_plan::values::ClientIdentity;
+use guideway_plan::{Incarnation, NodeId};
 use rustix::io::Errno;
 
 use crate::core::client_hello::Hello;
@@ -32,6 +33,7 @@ use crate::core::session::Side;
 use crate::core::time::Micros;
 use crate::io::clock::CachedClock;
 use crate::io::sockets;
+use crate::listener::session_ids::session_uid;
 use crate::state::Shared;
 use crate::telemetry::ejections::Ejections;
 use crate::telemetry::trace::peer;
@@ -191,6 +193,8 @@ pub(crate) struct TcpStats {
     counters: Counters,
     log: Option<Batch>,
     open_lines: bool,
+    /// The node and its incarnation, for the IDs of sessions.
+    identity: (NodeId, Incarnation),
     /// The default address of listeners.
     data_address: Option<IpAddr>,
     flushed: Micros,
@@ -210,6 +214,7 @@ impl TcpStats {
             counters: shared.accounting.counters(&shared.guards.fair_share),
             log: shared.accounting.log_batch(),
             open_lines: shared.config.access_log.open_lines,
+            identity: shared.config.identity,
             data_address: shared.config.data_address,
             flushed: Micros(0),
             ejections: Arc::clone(&shared.ejections),
@@ -329,7 +334,7 @@ impl TcpStats {
     }
 
     /// The endpoint accepted.
-    pub(super) fn connected(&mut self, session: &mut SessionStats, sockets: Sockets<'_>) {
+    pub(super) fn connected(&mut self, session: &mut SessionStats, id: LocalSessionId, sockets: Sockets<'_>) {
         session.touched = self.clock.now();
         session.asked = self.clock.now();
         session.marks.set(TrafficFlags::CONNECTED);
@@ -344,7 +349,7 @@ impl TcpStats {
         }
         self.report_outcome(session, Event::Accepted);
         if self.open_lines {
-            self.write(session, sockets, None);
+            self.write(session, Some(id), sockets, None);
         }
     }
 
@@ -458,6 +463,7 @@ impl TcpStats {
             let [to_endpoint, to_client] = session.bytes;
             self.write(
                 session,
+                id,
                 sockets,
                 Some(Closing {
                     to_endpoint,
@@ -491,7 +497,7 @@ impl TcpStats {
     ) {
         let failed_attempts = self.failed_attempts.remove(&(session.client, session.opened));
         let record = ClosedRecord {
-            session: id,
+            session: id.map(|id| (id, session_uid(self.identity, id))),
             port: session.listener.names.socket.port,
             source: sockets.source(),
             endpoint: session.endpoint.as_ref().map(|endpoint| endpoint.address),
@@ -536,10 +542,17 @@ impl TcpStats {
         }
     }
 
-    fn write(&mut self, session: &SessionStats, sockets: Sockets<'_>, closing: Option<Closing>) {
+    fn write(
+        &mut self,
+        session: &SessionStats,
+        id: Option<LocalSessionId>,
+        sockets: Sockets<'_>,
+        closing: Option<Closing>,
+    ) {
         let Some(log) = &mut self.log else { return };
         log.push(Line {
             time: SystemTime::now(),
+            id: id.map(|id| session_uid(self.identity, id)),
             protocol: Protocol::Tcp,
             names: Arc::clone(&session.listener.names),
             client: session.client,

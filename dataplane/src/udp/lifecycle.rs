@@ -365,12 +365,12 @@ impl Flows {
 
     /// Stores a new flow, reports it, and starts receiving its replies.
     fn insert(&mut self, ring: &mut Option<Reactor>, record: Record) -> Key {
-        self.state.stats.opened(&record);
         if record.quic.is_some() {
             udp_socket::set_dont_fragment(&record.socket, record.endpoint.address, true);
         }
         let key = self.state.records.insert(record, None);
         if let Some(record) = self.state.records.get_mut(key) {
+            (self.state.stats).opened(record, local_id(Protocol::Udp, self.state.worker_index, key));
             record.prepare_proxy_header(&self.state.shared, self.state.worker_index, key);
             record.publish(&self.state.shared, self.state.worker_index, key);
             let deadline = record.pin_opened(&self.state.shared, self.state.clock.now());

@@ -9,7 +9,7 @@ use guideway_plan::session::{SessionDetail, SessionRow, SessionState};
 use crate::core::close_reason::CloseReason;
 use crate::core::slab::Key;
 use crate::io::sockets;
-use crate::listener::session_ids::local_id;
+use crate::listener::session_ids::{local_id, session_uid};
 use crate::udp::state::UdpState;
 
 /// A read-only view of a worker's UDP flows.
@@ -34,8 +34,10 @@ impl Listing<'_> {
     pub(crate) fn row(&self, key: Key) -> Option<SessionRow> {
         let record = self.state.records.get(key)?;
         let names = &record.listener_state.base.counters.names;
+        let id = local_id(Protocol::Udp, self.state.worker_index, key);
         Some(SessionRow {
-            id: local_id(Protocol::Udp, self.state.worker_index, key),
+            id,
+            uid: session_uid(self.state.shared.config.identity, id),
             listener: Arc::clone(&names.listener),
             route: Arc::clone(&names.route),
             client: record.id.client(),

@@ -12,6 +12,7 @@ use guideway_plan::diagnosis::{Basis, Cause};
 use guideway_plan::node::Protocol;
 use guideway_plan::session::LocalSessionId;
 use guideway_plan::trace::Step;
+use guideway_plan::{Incarnation, NodeId};
 use rustix::io::Errno;
 
 use crate::core::close_reason::CloseReason;
@@ -24,6 +25,7 @@ use crate::core::session::Side;
 use crate::core::time::Micros;
 use crate::io::clock::CachedClock;
 use crate::io::sockets;
+use crate::listener::session_ids::session_uid;
 use crate::state::Shared;
 use crate::telemetry::ejections::Ejections;
 use crate::telemetry::ejections::flows::FlowOutcome;
@@ -45,6 +47,8 @@ pub(super) struct UdpStats {
     datagrams: UdpCounters,
     log: Option<Batch>,
     open_lines: bool,
+    /// The node and its incarnation, for the IDs of sessions.
+    identity: (NodeId, Incarnation),
     flushed: Micros,
     ejections: Arc<Ejections>,
     tracer: Arc<Tracer>,
@@ -59,6 +63,7 @@ impl UdpStats {
             datagrams: shared.accounting.udp_counters(),
             log: shared.accounting.log_batch(),
             open_lines: shared.config.access_log.open_lines,
+            identity: shared.config.identity,
             flushed: Micros(0),
             ejections: Arc::clone(&shared.ejections),
             tracer: Arc::clone(shared.accounting.tracer()),
@@ -91,7 +96,7 @@ impl UdpStats {
         }
     }
 
-    pub(super) fn opened(&mut self, record: &Record) {
+    pub(super) fn opened(&mut self, record: &Record, id: LocalSessionId) {
         self.counters.accepted(&record.listener_state.base.counters);
         self.counters.served(&record.listener_state.base.counters, 1);
         self.counters.port_taken(&record.endpoint);
@@ -110,7 +115,7 @@ impl UdpStats {
             self.report_outcome(&record.endpoint, FlowOutcome::Opened(record.id.client()));
         }
         if self.open_lines {
-            self.write(record, None);
+            self.write(record, id, None);
         }
     }
 
@@ -136,6 +141,7 @@ impl UdpStats {
         if let Some(log) = &mut self.log {
             log.push(Line {
                 time: SystemTime::now(),
+                id: None,
                 protocol: Protocol::Udp,
                 names: Arc::clone(&listener_state.base.counters.names),
                 client: id.client(),
@@ -210,7 +216,7 @@ impl UdpStats {
         }
         let [to_endpoint, to_client] = record.bytes;
         let closed = ClosedRecord {
-            session: Some(id),
+            session: Some((id, session_uid(self.identity, id))),
             port: record.id.dialled().port(),
             source: Some(sockets::local_address(&record.socket)),
             endpoint: Some(record.endpoint.address),
@@ -227,6 +233,7 @@ impl UdpStats {
             .record(&record.listener_state.base.counters, Some(&record.endpoint), closed);
         self.write(
             record,
+            id,
             Some(Closing {
                 to_endpoint,
                 to_client: Some(to_client),
@@ -311,10 +318,11 @@ impl UdpStats {
         }
     }
 
-    fn write(&mut self, record: &Record, closing: Option<Closing>) {
+    fn write(&mut self, record: &Record, id: LocalSessionId, closing: Option<Closing>) {
         let Some(log) = &mut self.log else { return };
         log.push(Line {
             time: SystemTime::now(),
+            id: Some(session_uid(self.identity, id)),
             protocol: Protocol::Udp,
             names: Arc::clone(&record.listener_state.base.counters.names),
             client: record.id.client(),

@@ -324,6 +324,7 @@ impl Segment {
             voters: &self.membership.voters,
             leaving,
             has_listened: now >= self.listening_until,
+            has_leader: !self.is_leader_lost,
             witness: self.witness,
             hook_timing: self.hook_timing,
         };

@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 pub mod ban;
+pub mod change_log;
 pub mod diagnosis;
 pub mod digest;
 mod explanation;

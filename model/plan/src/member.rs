@@ -43,6 +43,16 @@ pub struct NodeRecord {
     pub addresses: OrdMap<IpAddr, AddressReport>,
 }
 
+/// A node keeps its connections through a pause of three seconds. This is that time after it was marked down, with a margin.
+const PAUSE_MS: u64 = 4000;
+
+impl NodeRecord {
+    /// Whether it is down, but may only be paused and still have its sessions.
+    pub fn may_be_paused(&self, now: UnixMillis) -> bool {
+        !self.live && self.incarnation.is_some() && now.0 < self.since.0.saturating_add(PAUSE_MS)
+    }
+}
+
 /// A member as the API shows it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NodeView {

@@ -7,6 +7,7 @@ mod handover;
 mod performance;
 mod query;
 mod sort;
+mod uid;
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -28,9 +29,10 @@ pub use self::handover::{Handover, HandoverFailure};
 pub use self::performance::Performance;
 pub use self::query::{NamedSession, PageBuilder, Position, SessionPage, SessionQuery};
 pub use self::sort::{SessionSort, SortKey, SortValue};
+pub use self::uid::{NoSessionUid, SessionUid};
 pub use guideway_resources::network::Network;
 
-/// A cluster-wide session ID; never reused.
+/// A session's name, which is never reused. It changes when another node takes the session over, unlike its [`SessionUid`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SessionId {
     /// The node that carries it.
@@ -101,6 +103,9 @@ pub enum SessionState {
 pub struct SessionRow {
     /// Identity within its node.
     pub id: LocalSessionId,
+    /// Identity in the cluster. A node of 0.6.0 sends none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub uid: SessionUid,
     /// The listener that accepted it.
     pub listener: Arc<ListenerName>,
     /// `namespace/name` of the route; empty without one.

@@ -41,6 +41,18 @@ pub struct RouteName {
     pub protocol: Protocol,
 }
 
+impl RouteName {
+    /// In a query's [`Key::Endpoint`], stands for all routes of a namespace, also those that are deleted or renamed. Only the active sessions
+    /// are counted.
+    pub fn all_of(namespace: &str) -> RouteName {
+        RouteName {
+            namespace: namespace.to_owned(),
+            name: String::new(),
+            protocol: Protocol::Tcp,
+        }
+    }
+}
+
 /// The two resolutions of the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Resolution {

@@ -149,3 +149,6 @@ pub const SHARED_SITES: u32 = 12;
 
 /// From this level on, no PEM block of a ConfigMap is skipped.
 pub const WHOLE_PEM_FILES: u32 = 12;
+
+/// Introduced typed messages and receipts in the replication stream of forwarded flows.
+pub const FLOW_RECEIPTS: u32 = 12;

@@ -98,6 +98,7 @@ pub(crate) fn cluster(state: &State, node: NodeId, view: &View, resolved: &BTree
         is_liveness_confirmed: false,
         has_leader: false,
         acl_replaces_firewall: state.level() < guideway_resources::level::FIREWALL_BESIDE_ACL,
+        has_level_11_stream: state.level() < guideway_resources::level::FLOW_RECEIPTS,
     }
 }
 
@@ -143,7 +144,7 @@ pub(crate) async fn follow(
         let is_liveness_confirmed = super::cluster_limits::is_liveness_confirmed(&consensus, &state);
         let has_leader = matches!(consensus.leader_contact(), LeaderContact::Current);
         let inputs = Some((
-            state.revision(),
+            (state.revision(), state.level()),
             members,
             view.clone(),
             is_liveness_confirmed,

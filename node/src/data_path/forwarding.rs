@@ -342,6 +342,10 @@ impl ExternalSessions for Forwarding {
     fn close_idle(&self, session: &IdleSession, reason: CloseReason) -> bool {
         self.forwarder.close_idle_session(session, forwarded_reason(reason))
     }
+
+    fn report_last(&self) {
+        self.forwarder.report_last_sessions();
+    }
 }
 
 fn forwarded_reason(reason: CloseReason) -> Reason {

@@ -43,6 +43,7 @@ impl Node {
         let deadline = self.shutdown_deadline.saturating_sub(waited);
         self.sockets.clear();
         self.floating.leave(&self.data_path).await;
+        transfers::retire(&self.data_path).await;
         self.workers.end(WORKERS_DEADLINE, "workers").await;
         self.data_path.release_data_plane().await;
         let resigned = log_transfer(&self.consensus, self.consensus.resign());

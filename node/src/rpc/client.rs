@@ -45,6 +45,15 @@ impl RpcClient {
         wanted.map(|(node, _)| node).collect()
     }
 
+    /// The nodes that are down, but may only be paused. An answer about sessions is incomplete without them.
+    pub(crate) fn paused_nodes_where(&self, wanted: impl Fn(NodeId, &str) -> bool) -> Vec<NodeId> {
+        let (state, now) = (self.consensus.watch().borrow().state.clone(), self.consensus.time());
+        let paused = state
+            .serving_nodes()
+            .filter(|(node, record)| record.may_be_paused(now) && wanted(*node, &record.facts.name));
+        paused.map(|(node, _)| node).collect()
+    }
+
     /// Calls one node; `read` extracts the expected response variant.
     pub(crate) async fn call_peer<A>(
         &self,
@@ -91,5 +100,17 @@ impl RpcClient {
         let nodes = self.live_nodes().into_iter();
         self.call_each(nodes.map(|node| (node, request.clone())).collect(), read)
             .await
+    }
+
+    /// Like [`RpcClient::call_all`], for a question about sessions. A node that may only be paused counts as silent.
+    pub(crate) async fn call_all_with_sessions<A>(
+        &self,
+        request: &RpcRequest,
+        read: impl Fn(RpcResponse) -> Option<A> + Copy,
+    ) -> FanOut<A> {
+        let paused = self.paused_nodes_where(|_, _| true);
+        let mut results = self.call_all(request, read).await;
+        results.silent.extend(paused);
+        results
     }
 }

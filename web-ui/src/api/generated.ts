@@ -6130,6 +6130,8 @@ export interface components {
             };
             /** @description State and statistics at the time of the request. */
             status?: {
+                /** @description Identifies the session for its whole life, also after another node has taken it over. The access log has it as `id`. */
+                id?: string;
                 /**
                  * @description State of the session. Greeting: waiting for the PROXY protocol header or the ClientHello.
                  * @enum {string}
@@ -7064,6 +7066,8 @@ export interface components {
             };
             /** @description How it ended. */
             status?: {
+                /** @description The `status.id` that it had as a Session; absent if it was refused at once. */
+                id?: string;
                 /**
                  * Format: date-time
                  * @description When it ended, by its node's clock.

@@ -31,6 +31,7 @@ const NOT_ERRORS = new Set([
     "drained",
     "rebalanced",
     "redirected",
+    "end_not_seen",
     "killed",
     "listener_closed",
     "node_shutdown",

@@ -19,6 +19,7 @@ use crate::request::target::Target;
 const RENAMED: &[(&str, &str)] = &[
     ("spec.listener.name", "listener"),
     ("spec.listener.gateway", "gateway"),
+    ("status.id", "id"),
     ("status.choice.reason", "why"),
     ("status.sourceAddress", "source"),
     ("status.survival.survives", "survives"),

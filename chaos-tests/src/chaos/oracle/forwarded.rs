@@ -123,6 +123,14 @@ impl Forwarded {
         lost
     }
 
+    /// The client addresses of the connections that are open.
+    pub(in crate::chaos) fn clients(&self) -> Vec<SocketAddr> {
+        self.open
+            .iter()
+            .filter_map(|open| open.stream.local_addr().ok())
+            .collect()
+    }
+
     /// Closes the connections, and returns a summary for the journal.
     pub(in crate::chaos) fn end(&mut self) -> String {
         let (left, opened, probes) = (self.open.len(), self.opened, self.probes);

@@ -24,6 +24,8 @@ pub struct Causes {
     pub closed: BTreeSet<(usize, IpAddr)>,
     /// Nodes that got SIGTERM.
     pub stopped: BTreeSet<usize>,
+    /// Whether a node has met a fault other than a graceful restart.
+    pub has_failed: bool,
     /// The UDP listeners have been deleted.
     pub is_over: bool,
     /// The client of the forwarded connections, which only it may end.
@@ -45,11 +47,14 @@ pub struct Reasons {
     pub examples: BTreeMap<[String; 2], String>,
     /// Proxied TCP sessions that ended, by node.
     streams: BTreeMap<usize, usize>,
+    /// The IDs in the lines of each forwarded connection, by its client.
+    forwarded: BTreeMap<SocketAddr, Vec<Option<String>>>,
 }
 
 /// The relevant fields of an access log line.
 #[derive(Clone, Debug, Deserialize)]
 struct Line {
+    id: Option<String>,
     protocol: String,
     client: SocketAddr,
     endpoint: Option<SocketAddr>,
@@ -68,6 +73,7 @@ impl Causes {
         match (line.reason.as_str(), line.protocol.as_str()) {
             // Clients may close or reset at any time.
             ("client_fin" | "client_rst", "tcp") => true,
+            ("end_not_seen", "tcp") => self.has_failed,
             _ if self.is_forwarded(line) => false,
             ("endpoint_gone", "udp") => is_in(&self.removed) || is_in(&self.drained),
             ("drained", "udp") => is_in(&self.drained),
@@ -118,6 +124,27 @@ impl Reasons {
         }
     }
 
+    /// Waits until each of these forwarded connections is logged under one ID, and only once unless a node has failed.
+    ///
+    /// # Errors
+    /// The first that is logged otherwise.
+    pub fn count_forwarded(&mut self, cluster: &Cluster, clients: &[SocketAddr]) -> Result<(), String> {
+        let begun = std::time::Instant::now();
+        while clients.iter().any(|client| !self.forwarded.contains_key(client)) && begun.elapsed() < wait::DEADLINE {
+            self.read(cluster);
+        }
+        clients.iter().try_for_each(|client| {
+            let ids = self.forwarded.get(client).map_or(&[][..], Vec::as_slice);
+            let has_one_id = ids
+                .first()
+                .is_some_and(|first| first.is_some() && ids.iter().all(|id| id == first));
+            let is_right = has_one_id && (ids.len() == 1 || self.causes.has_failed);
+            is_right
+                .then_some(())
+                .ok_or_else(|| format!("the forwarded connection of {client} is logged as {ids:?}"))
+        })
+    }
+
     fn read_file(&mut self, node: usize, path: &Path) {
         let file = File::open(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         for text in BufReader::new(file).lines() {
@@ -131,6 +158,9 @@ impl Reasons {
         let is_explained = line.as_ref().is_ok_and(|line| self.causes.explain(node, line));
         let is_uncounted = (line.as_ref())
             .is_ok_and(|line| self.causes.is_forwarded(line) || self.causes.uncounted.contains(&line.client.ip()));
+        if let Some(line) = line.as_ref().ok().filter(|line| self.causes.is_forwarded(line)) {
+            self.forwarded.entry(line.client).or_default().push(line.id.clone());
+        }
         let [protocol, reason] = line.map_or_else(|_| Default::default(), |line| [line.protocol, line.reason]);
         if protocol == "tcp" && !is_uncounted {
             *self.streams.entry(node).or_default() += 1;

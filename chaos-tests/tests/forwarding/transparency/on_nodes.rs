@@ -168,4 +168,13 @@ pub(crate) fn pool_interface_needs_no_address(site: &mut Site) {
                 .for_each(|connection| connection.assert_echoes(BULK.bytes));
         }
     }
+    let addresses = || site.lab.must(1, "ip -4 -o address show dev eth3");
+    assert!(addresses().contains("127.103.119.1"), "{}", addresses());
+    site.lab.boxes().ip(1, "address add 172.31.0.1/24 dev eth3");
+    wait::until("the interface's own address replaces the anchor", || {
+        (!addresses().contains("127.103.119.1"))
+            .then_some(())
+            .ok_or_else(addresses)
+    });
+    connections[0].assert_echoes(BULK.bytes);
 }

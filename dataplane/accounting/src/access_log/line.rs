@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use guideway_plan::node::Protocol;
-use guideway_plan::session::Performance;
+use guideway_plan::session::{Performance, SessionUid};
 use guideway_plan::values::ClientIdentity;
 use serde::{Serialize, Serializer};
 
@@ -17,6 +17,8 @@ use crate::counters::Names;
 pub struct Line {
     /// When the event happened.
     pub time: SystemTime,
+    /// `None` for a client that was refused before it had a session.
+    pub id: Option<SessionUid>,
     /// TCP or UDP.
     pub protocol: Protocol,
     /// The listener and route.
@@ -78,6 +80,8 @@ struct Json<'a> {
     #[serde(serialize_with = "milliseconds")]
     time: SystemTime,
     event: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "id")]
+    id: Option<SessionUid>,
     protocol: &'static str,
     #[serde(serialize_with = "listener")]
     listener: &'a Names,
@@ -148,6 +152,7 @@ impl Line {
         let json = Json {
             time: self.time,
             event: if self.closing.is_some() { "close" } else { "open" },
+            id: self.id,
             protocol: match self.protocol {
                 Protocol::Tcp => "tcp",
                 Protocol::Udp => "udp",
@@ -201,6 +206,10 @@ fn milliseconds<S: Serializer>(time: &SystemTime, serializer: S) -> Result<S::Ok
     serializer.collect_str(&format_args!("{time:.3}"))
 }
 
+fn id<S: Serializer>(id: &Option<SessionUid>, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(&id.unwrap_or_default())
+}
+
 fn listener<S: Serializer>(names: &&Names, serializer: S) -> Result<S::Ok, S::Error> {
     let name = &names.listener;
     serializer.collect_str(&format_args!("{}/{}/{}", name.namespace, name.gateway, name.listener))
@@ -217,6 +226,7 @@ mod tests {
     fn close_line_has_every_field_in_order() {
         let line = Line {
             time: SystemTime::UNIX_EPOCH + Duration::from_millis(1_700_000_000_007),
+            id: Some(SessionUid(0x2a)),
             protocol: Protocol::Tcp,
             names: Arc::new(Names {
                 first_port: None,
@@ -266,7 +276,7 @@ mod tests {
         let mut text = Vec::new();
         line.write(None, &mut text);
         let expected = concat!(
-            r#"{"time":"2023-11-14T22:13:20.007Z","event":"close","protocol":"tcp","listener":"shop/edge/pg","route":"shop/postgres","#,
+            r#"{"time":"2023-11-14T22:13:20.007Z","event":"close","id":"000000000000002a","protocol":"tcp","listener":"shop/edge/pg","route":"shop/postgres","#,
             r#""client":"[2001:db8::1]:40000","peer":"192.0.2.9:1024","local":"192.0.2.1:5432","source":null,"endpoint":"198.51.100.7:5432","#,
             r#""tries":3,"connect_errno":111,"sni":"shop.test","alpn":null,"tls_version":"1.3","client_subject":"CN=alice","client_names":["DNS:a.test"],"bytes_to_endpoint":0,"bytes_to_client":0,"duration_ms":12,"#,
             r#""reason":"connect_failed","response_us":900,"client_rtt_us":40,"endpoint_retransmits":2}"#,

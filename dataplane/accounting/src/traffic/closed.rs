@@ -13,7 +13,7 @@ use std::time::Duration;
 use guideway_plan::NodeId;
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::ListenerName;
-use guideway_plan::session::{LocalSessionId, Performance};
+use guideway_plan::session::{LocalSessionId, Performance, SessionUid};
 use guideway_plan::traffic::{ClosedId, ClosedSession, Outcome};
 use guideway_plan::values::UnixMillis;
 
@@ -52,8 +52,8 @@ pub struct ClosedRecord {
     pub reason: CloseReason,
     /// The client's address.
     pub client: SocketAddr,
-    /// The ID that it had while it was open.
-    pub session: Option<LocalSessionId>,
+    /// Its IDs on this node and in the cluster.
+    pub session: Option<(LocalSessionId, SessionUid)>,
     /// The port that the client dialled.
     pub port: u16,
     /// The node's address toward the endpoint.
@@ -72,7 +72,7 @@ pub struct ClosedRecord {
     pub sni: Option<Arc<str>>,
     /// Bytes from the client.
     pub bytes_from_client: u64,
-    /// Bytes from the endpoint; `None` if replies bypass the node, or only a lost node has counted them.
+    /// Bytes from the endpoint; `None` if replies bypass the node.
     pub bytes_from_endpoint: Option<u64>,
     /// The session's duration.
     pub duration: Duration,
@@ -156,7 +156,8 @@ impl ClosedRecord {
             listener: ListenerName::clone(listener),
             route: route.to_string(),
             client: self.client,
-            session: self.session,
+            session: self.session.map(|(id, _)| id),
+            uid: self.session.map(|(_, uid)| uid),
             incarnation: None,
             port: self.port,
             source: self.source,

@@ -17,6 +17,7 @@ pub(super) fn outcome(reason: CloseReason, protocol: Protocol) -> Outcome {
         | CloseReason::Drained
         | CloseReason::Rebalanced
         | CloseReason::Redirected
+        | CloseReason::EndNotSeen
         | CloseReason::Killed => Outcome::Normal,
         CloseReason::IdleTimeout if protocol == Protocol::Udp => Outcome::Normal,
         CloseReason::IdleTimeout

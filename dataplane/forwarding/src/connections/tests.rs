@@ -52,7 +52,7 @@ fn replica_follows_changes_during_its_snapshot_and_after_a_gap() {
     list.apply(&change(1, false));
     list.trim(LOG_AGE);
     list.trim(2 * LOG_AGE);
-    assert!(list.log.is_empty() && list.read(replica.cursor).is_new);
+    assert!(list.read(replica.cursor).is_new);
     assert_converges(&list, &mut replica);
     assert!(list.read(replica.cursor).changes.is_empty());
 }

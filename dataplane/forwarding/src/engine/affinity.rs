@@ -17,6 +17,7 @@ use super::services::scope;
 use super::{Engine, Inputs, Program, number};
 use crate::abi::{self, Flow, Tuple, flag};
 use crate::kernel::Slot;
+use crate::lifecycle::Peers;
 use crate::session::PinMove;
 use crate::tables::WHYS;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use guideway_plan::diagnosis::Cause;
 use guideway_plan::values::ForwardingMode;
 
-use super::flow_table::listing;
+use super::flow_table::{Pass, listing};
 use super::{Engine, Inputs, Program, Running, now};
 use crate::abi::{self, Counter, FROM_CLIENT, FROM_ENDPOINT, Flow, Hop, TCP_SYN, address_flag, event, flag, mode};
 use crate::host::Path;
@@ -43,6 +43,10 @@ impl Engine {
         let Some(running) = &mut self.running else { return };
         match event.kind {
             event::STRAY => return self.reset_stray(event),
+            event::UNVERIFIED_RESET if !self.is_standing_by => {
+                return (running.flows)
+                    .note_unverified_reset(&mut Pass::new(&mut running.program, &self.inputs), event);
+            }
             event::PEER_PROBE => self.inputs.note_probe(event.value),
             event::PROBE => self.inputs.peer_answered(&running.program, event),
             _ => {}

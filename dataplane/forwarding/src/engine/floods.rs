@@ -10,7 +10,7 @@ use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::plan::{ListenerName, Pool};
 use guideway_plan::values::ForwardingMode;
 
-use super::flow_table::tracked::{Tracked, state};
+use super::flow_table::tracked::Tracked;
 use super::listeners::{accept_limit, endpoints};
 use super::namespace_shares::{count_exceeded, fragment_interval};
 use super::services::Service;
@@ -98,9 +98,9 @@ impl Floods {
                 share.clients.add(flow.mapping.client.source().ip());
             }
         }
-        if tracked.has(state::UNASSURED) == flow.is_assured() {
+        if tracked.is_unassured == flow.is_assured() {
             self.add(tracked, -1);
-            tracked.set(state::UNASSURED, !flow.is_assured());
+            tracked.is_unassured = !flow.is_assured();
             self.add(tracked, 1);
         }
     }
@@ -108,7 +108,7 @@ impl Floods {
     /// Stops counting a flow whose slot is freed at this age.
     pub(super) fn release(&mut self, tracked: &Tracked, age: i64) {
         self.add(tracked, -1);
-        if tracked.has(state::UNASSURED)
+        if tracked.is_unassured
             && let Some(share) = self.listeners.get_mut(&tracked.listener)
         {
             share.short_lived += i64::from(age < SHORT_LIFE);
@@ -117,7 +117,7 @@ impl Floods {
     }
 
     fn add(&mut self, tracked: &Tracked, amount: i64) {
-        let half_open = amount * i64::from(tracked.has(state::UNASSURED));
+        let half_open = amount * i64::from(tracked.is_unassured);
         self.half_open += half_open;
         if let Some(share) = self.listeners.get_mut(&tracked.listener) {
             share.used[FOR_SLOTS] += amount;

@@ -1,23 +1,25 @@
 //! The user-space side of the flow table: what this node knows of each flow, reports about it and replicates.
 
 mod close;
-mod ending;
+mod commands;
 mod handover;
 mod idle_close;
 mod import;
 pub(super) mod listing;
 mod merge;
-mod orphans;
 pub(super) mod quic;
+mod retirement;
 mod sweep;
 mod takeovers;
 mod timing;
 pub(super) mod tracked;
+mod visit;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+pub(super) use self::commands::Pass;
 pub(crate) use self::handover::{Handovers, Readmit};
 pub(super) use self::import::{Import, import_new};
 pub(crate) use self::sweep::Sweep;
@@ -27,13 +29,14 @@ use super::services::Names;
 use super::stream_source::StreamSource;
 use super::{Floods, Inputs, Program};
 use crate::abi::{self, Flow};
+use crate::lifecycle::Command;
 use crate::session::Report;
 
 pub(crate) struct FlowTable {
     /// By slot.
     tracked: Vec<Tracked>,
     /// Older flows may have been lost with an earlier table.
-    created: i64,
+    pub(super) created: i64,
     /// When the node last got or gave up a floating address.
     pub(super) addresses_changed: i64,
     carried: u64,
@@ -45,7 +48,11 @@ pub(crate) struct FlowTable {
     /// The endpoints that have stopped answering probes.
     pub(super) lost_endpoints: BTreeSet<SocketAddr>,
     idle_closes: idle_close::IdleCloses,
-    pub(super) orphans: orphans::Orphans,
+    /// The times and slots of [`Command::SetTimer`].
+    timers: BTreeSet<(i64, u32)>,
+    /// An empty buffer, which each step uses.
+    commands: Vec<Command>,
+    replaced: merge::Replaced,
     pub(super) takeovers: takeovers::Takeovers,
     pub(super) stream: StreamSource,
     pub(super) floods: Floods,
@@ -66,7 +73,9 @@ impl FlowTable {
             is_nearly_full: false,
             lost_endpoints: BTreeSet::new(),
             idle_closes: idle_close::IdleCloses::default(),
-            orphans: orphans::Orphans::default(),
+            timers: BTreeSet::new(),
+            commands: Vec::new(),
+            replaced: merge::Replaced::default(),
             takeovers: takeovers::Takeovers::default(),
             stream: StreamSource::new(),
             floods: Floods::default(),
@@ -83,6 +92,13 @@ impl FlowTable {
 
     pub(super) fn is_empty(&self) -> bool {
         self.occupied == 0
+    }
+
+    /// Drops the changes and reports that nothing needs any more.
+    pub(super) fn expire(&mut self, now: i64) {
+        self.stream.log.trim(now);
+        self.takeovers.expire(now);
+        self.replaced.expire(now);
     }
 
     /// Has the next sweep judge every flow again.

@@ -27,7 +27,7 @@ impl Engine {
         let (stream, last) = (&running.flows.stream, &mut self.last_change);
         let position = (
             stream.session,
-            stream.log.end(),
+            stream.log.changes.end(),
             running.program.kernel.state().sequence,
             Some(self.inputs.connections.lock().end()),
         );

@@ -1,5 +1,4 @@
-//! Both ends of the replication stream, and what follows from the peers' status: who gets records, and who takes over the flows of a
-//! lost node.
+//! Both ends of the replication stream, and what follows from the peers' status, such as who gets records.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -7,16 +6,18 @@ use std::net::IpAddr;
 use aya::maps::MapError;
 use guideway_plan::NodeId;
 
+use super::flow_table::Pass;
 use super::liveness::Liveness;
 use super::peer_clock::{Exchange, PeerClock};
 use super::peer_probes::{Path, PathState};
 use super::transfers::{Pulled, Transfer};
 use super::{Engine, Inputs, PeerProbes, Program, Routes, Running, now, number};
-use crate::abi::{self, Flow, Hop, MAX_PEERS, flag};
+use crate::abi::{self, Flow, Hop, MAX_PEERS};
 use crate::cluster_limits::ClusterShare;
 use crate::connections::Replica;
+use crate::lifecycle::{Arrival, Origin, Receipt, Receipts};
 use crate::lifetime::SECOND;
-use crate::stream::{self, Cursor, Header, Proxied, Request, Status};
+use crate::stream::{Cursor, Format, Header, Labels, Request, Response, Status, level_11};
 
 /// A peer that has not answered for this long is lost; one that the cluster holds for dead, after the shorter time.
 const LOST: i64 = 3 * SECOND;
@@ -24,12 +25,6 @@ const LOST_AND_DOWN: i64 = SECOND;
 
 /// A peer's status is current for this long: three pulls, and less than the time after which the cluster marks it down.
 const CURRENT: i64 = 6 * SECOND / 10;
-
-/// The time that a restarted peer needs to get its flows back, and to probe their clients.
-const RECOVERY: i64 = 5 * SECOND;
-
-/// A peer that takes flows over during an interruption of the streams has sent its last probes after this time.
-const PROBING: i64 = 120 * SECOND;
 
 /// Consecutive responses that report new records, of which none has arrived, after which that is a problem.
 const LOST_BATCHES: u32 = 5;
@@ -42,12 +37,6 @@ pub(super) struct Peer {
     /// Consecutive responses whose new records were all lost.
     lost_batches: u32,
     answered: Option<i64>,
-    /// When its stream last began anew, as it does in a new process.
-    restarted: Option<i64>,
-    /// When its stream last resumed after a pause that its log may not have bridged.
-    resumed: Option<i64>,
-    /// When its stream last resumed after any pause, or began anew.
-    interrupted: Option<i64>,
     clock: PeerClock,
     /// When its last probe arrived, by any path.
     probed: Option<i64>,
@@ -66,14 +55,6 @@ impl Peer {
         (self.cursor, self.transfer) = (None, Transfer::default());
     }
 
-    /// Takes the part of a response about the peer's proxy. Returns whether there is more.
-    fn follow_proxy(&mut self, proxied: Proxied, status: &mut Status) -> bool {
-        let has_more = proxied.connections.has_more;
-        status.auto_failed = proxied.auto_failed;
-        self.connections.apply(proxied.connections);
-        has_more
-    }
-
     /// Notes whether any record has arrived since the last response, which this one says were sent.
     fn count_lost_records(&mut self, program: &Program, node: NodeId) {
         let window = program.kernel.windows.get(&number(node), 0);
@@ -83,19 +64,6 @@ impl Peer {
         } else {
             self.lost_batches.saturating_add(1)
         };
-    }
-
-    /// Notes the pause before a response.
-    fn note_pause(&mut self, is_new_session: bool, now: i64) {
-        let Some(answered) = self.answered else {
-            return;
-        };
-        if is_new_session || now > answered + CURRENT {
-            self.interrupted = Some(now);
-        }
-        if now > answered + stream::LOG_AGE / 2 {
-            self.resumed = Some(now);
-        }
     }
 
     /// Classifies a response, before it moves the cursor.
@@ -151,17 +119,17 @@ impl Inputs {
     /// This node's own listeners with NAT follow the peers' as one more extension.
     pub(crate) fn export(&self) -> Vec<u8> {
         let peers: Vec<(NodeId, &Status)> = self.connected().collect();
-        let message = stream::encode(&(&self.local, &peers), &[]);
+        let message = level_11::encode(&(&self.local, &peers), &[]);
         let own = (!self.auto.nat.is_empty()).then(|| Status {
             auto_nat: self.auto.nat.clone(),
             ..Status::default()
         });
-        stream::with_auto(message, peers.iter().map(|(_, status)| *status).chain(&own))
+        level_11::with_auto(message, peers.iter().map(|(_, status)| *status).chain(&own))
     }
 
     pub(crate) fn import(&mut self, bytes: &[u8]) -> Option<()> {
-        let (sets, message) = stream::split_auto(bytes)?;
-        let ((local, mut peers), _) = stream::decode::<(_, Vec<(NodeId, Status)>)>(message)?;
+        let (sets, message) = level_11::split_auto(bytes)?;
+        let ((local, mut peers), _) = level_11::decode::<(_, Vec<(NodeId, Status)>)>(message)?;
         let mut sets = sets.into_iter();
         for (_, status) in &mut peers {
             (status.auto_nat, status.local_endpoints) = sets.next().unwrap_or_default();
@@ -192,6 +160,12 @@ impl Inputs {
             let is_connected = peer
                 .answered
                 .is_some_and(|at| now < at + if is_live { LOST } else { LOST_AND_DOWN });
+            if let Some(answered) = peer
+                .answered
+                .filter(|_| peer.is_connected && !is_connected && peer.status.has_table)
+            {
+                self.receipts.note_loss(number(*node), answered, now);
+            }
             has_changed |= std::mem::replace(&mut peer.is_connected, is_connected) != is_connected;
         }
         has_changed
@@ -224,55 +198,10 @@ impl Inputs {
         })
     }
 
-    pub(super) fn has_answered_lately(&self, node: u32, now: i64) -> bool {
-        let answered = self.peers.get(&NodeId(node.into())).and_then(|peer| peer.answered);
-        answered.is_some_and(|at| now < at + CURRENT)
-    }
-
-    pub(super) fn has_just_restarted(&self, node: u32, now: i64) -> bool {
-        let restarted = self.peers.get(&NodeId(node.into())).and_then(|peer| peer.restarted);
-        restarted.is_some_and(|at| now < at + RECOVERY)
-    }
-
-    /// Whether the close of a flow may have been lost in a pause of its carrier's stream. A snapshot has only recent closes.
-    pub(super) fn may_have_missed_close(&self, flow: &Flow) -> bool {
-        let carrier = self.peers.get(&NodeId(flow.carrier.into()));
-        carrier.and_then(|peer| peer.resumed).is_some_and(|at| flow.seen < at)
-    }
-
-    /// Whether some peer's stream has lately been interrupted, so that the peer may have seen packets and sent probes unnoticed.
-    pub(super) fn has_interrupted_stream(&self, now: i64) -> bool {
-        self.peers.values().any(|peer| {
-            let silent_since = peer.answered.filter(|at| now >= at + CURRENT);
-            silent_since.max(peer.interrupted).is_some_and(|at| now < at + PROBING)
-        })
-    }
-
-    /// Whether a peer's probes arrive, whatever its stream does.
-    pub(super) fn is_heard(&self, node: u32) -> bool {
-        let probed = self.peers.get(&NodeId(node.into())).and_then(|peer| peer.probed);
-        probed.is_some_and(|at| now() < at + CURRENT)
-    }
-
     pub(super) fn note_probe(&mut self, node: u32) {
         if let Some(peer) = self.peers.get_mut(&NodeId(node.into())) {
             peer.probed = Some(now());
         }
-    }
-
-    pub(super) fn is_lost(&self, node: u32) -> bool {
-        node != number(self.config.node) && !self.connected().any(|(other, _)| number(other) == node)
-    }
-
-    /// Whether this node should take over an idle flow: its carrier no longer has the address, and this is the first node that has.
-    pub(super) fn adopts(&self, flow: &Flow) -> bool {
-        let (address, own) = (flow.mapping.client.destination().ip(), self.config.node);
-        if flow.is_affinity_entry() || !self.cluster.holds(address) {
-            return false;
-        }
-        let is_announced = self.cluster.addresses.contains_key(&address);
-        let mut holders = (self.connected()).filter(|(_, status)| !is_announced || status.held.contains(&address));
-        !self.awaits_flows_of(flow.carrier) && holders.all(|(node, _)| node > own && number(node) != flow.carrier)
     }
 }
 
@@ -290,28 +219,34 @@ impl Engine {
         let peer = self.inputs.peers.get(&node);
         let request = Request {
             wants_flows: running.has_table() && self.inputs.config.replicates,
-            cursor: peer.and_then(|peer| peer.cursor),
+            flows: peer.and_then(|peer| peer.cursor),
+            connections: peer.and_then(|peer| peer.connections.cursor),
         };
-        let request = stream::encode_request(&request, peer.and_then(|peer| peer.connections.cursor));
-        Some((running.flows.stream.session, request))
+        let format = if self.inputs.cluster.has_level_11_stream {
+            Format::Level11
+        } else {
+            Format::Current
+        };
+        Some((running.flows.stream.session, request.encode(format)))
     }
 
     /// Whether the response to a request would have no flows or connections.
     pub(crate) fn is_up_to_date(&self, request: &[u8]) -> bool {
-        let (Some((request, connections)), Some(running)) = (stream::decode_request(request), &self.running) else {
+        let (Some((request, _)), Some(running)) = (Request::decode(request), &self.running) else {
             return true;
         };
         let end = Cursor {
             session: running.flows.stream.session,
             snapshot: None,
-            position: running.flows.stream.log.end(),
+            position: running.flows.stream.log.changes.end(),
         };
-        let has_connections = (self.inputs.connections.try_lock()).is_some_and(|list| connections == Some(list.end()));
-        (!request.wants_flows || !running.has_table() || request.cursor == Some(end)) && has_connections
+        let has_connections =
+            (self.inputs.connections.try_lock()).is_some_and(|list| request.connections == Some(list.end()));
+        (!request.wants_flows || !running.has_table() || request.flows == Some(end)) && has_connections
     }
 
     pub(crate) fn answer(&mut self, request: &[u8]) -> Option<Vec<u8>> {
-        let (request, connections) = stream::decode_request(request)?;
+        let (request, format) = Request::decode(request)?;
         let mut header = Header {
             status: Status::default(),
             now: now(),
@@ -319,62 +254,53 @@ impl Engine {
             next: None,
             has_more: false,
         };
-        let mut flows = Vec::new();
+        let (mut flows, mut labels, mut begins_snapshot) = (Vec::new(), Vec::new(), false);
         if let Some(running) = &mut self.running {
             header.status = running.status(&self.inputs);
             header.floor = running.program.kernel.state().sequence;
             if request.wants_flows && running.has_table() {
-                let (next, is_new) = running.flows.stream.read_stream(
-                    &running.program,
-                    number(self.inputs.config.node),
-                    request.cursor,
-                    &mut flows,
-                );
+                let (stream, next) = (&mut running.flows.stream, &mut header.next);
+                let (cursor, is_new) = stream.read_stream(&running.program, &self.inputs, request.flows, &mut flows);
                 self.metrics.snapshots.increment(is_new.into());
-                header.has_more = next.snapshot.is_some() || next.position < running.flows.stream.log.end();
-                header.next = Some(next);
+                header.has_more = cursor.snapshot.is_some() || cursor.position < stream.log.changes.end();
+                (*next, begins_snapshot) = (Some(cursor), is_new);
             }
+            labels = running.flows.handovers.labels_of(&flows);
         }
-        let labels = self
-            .running
-            .as_ref()
-            .map(|running| running.flows.handovers.labels_of(&flows));
-        let response = stream::with_auto(stream::encode(&header, &flows), [&header.status]);
-        let response = stream::with_labels(response, &labels.unwrap_or_default());
-        let proxied = Proxied {
-            auto_failed: header.status.auto_failed,
-            connections: self.inputs.connections.lock().read(connections),
+        let response = Response {
+            header,
+            progress: Some(self.inputs.receipts.progress(begins_snapshot)),
+            labels,
+            connections: self.inputs.connections.lock().read(request.connections),
+            flows,
         };
-        Some(stream::with_proxied(response, &proxied))
+        Some(response.encode(format))
     }
 
     /// Takes the response to a request that was sent at `asked`; `None` if it failed. Returns whether to ask again at once.
     pub(crate) fn receive(&mut self, node: NodeId, (session, asked): (u64, i64), response: Option<&[u8]>) -> bool {
-        let Some(running) = self
-            .running
-            .as_mut()
-            .filter(|running| running.flows.stream.session == session)
-        else {
+        let Some(running) = (self.running.as_mut()).filter(|running| running.flows.stream.session == session) else {
             return true;
         };
         if !self.inputs.cluster.peers.contains_key(&node) {
             return false;
         }
         let peer = self.inputs.peers.entry(node).or_default();
-        let (proxied, response) = response.and_then(stream::split_proxied).unzip();
-        let (labels, response) = response.and_then(stream::split_labels).unzip();
-        let (Some(proxied), Some((mut header, flows))) = (proxied, response.and_then(stream::decode_response)) else {
+        let Some(response) = response.and_then(Response::decode) else {
             peer.transfer = peer.transfer.after(Pulled::Nothing { asked }, now());
             if !std::mem::replace(&mut peer.is_failing, true) {
                 running.flows.stream.readers.forget_complete();
             }
             return false;
         };
+        let Response {
+            header,
+            progress,
+            labels,
+            connections,
+            flows,
+        } = response;
         peer.is_failing = false;
-        if header.status.is_running {
-            peer.ran = Some(now());
-        }
-        let session_of = |cursor: Option<Cursor>| cursor.map(|cursor| cursor.session);
         let Some(offset) = peer.clock.offset(Exchange {
             session: session_of(header.next),
             asked,
@@ -385,32 +311,24 @@ impl Engine {
             // The cursor stays, so the next response has the same flows.
             return true;
         };
-        let is_new_session = session_of(peer.cursor) != session_of(header.next);
-        if is_new_session && peer.cursor.is_some() {
-            peer.restarted = Some(now());
-            running.flows.stream.readers.forget_complete();
-        }
-        peer.note_pause(is_new_session, now());
-        let transfer = peer.transfer.after(peer.progress(&header), now());
-        if std::mem::replace(&mut peer.transfer, transfer) != transfer && transfer == Transfer::Complete {
-            running.flows.request_full_sweep();
-        }
-        if !is_new_session && peer.cursor.is_some() && header.floor > peer.floor {
-            peer.count_lost_records(&running.program, node);
-        }
-        let has_more = peer.follow_proxy(proxied, &mut header.status) || header.has_more;
+        let receipt = header.next.filter(|_| !header.has_more).map(|next| Receipt {
+            session: next.session,
+            time: header.now,
+        });
+        let is_new_table = session_of(peer.cursor) != session_of(header.next);
+        let arrival = Arrival {
+            peer: number(node),
+            progress: progress.as_ref(),
+            receipt,
+            offset,
+            previous: peer.cursor.and(peer.answered).map(|answered| (answered, is_new_table)),
+        };
+        let has_more = connections.has_more || header.has_more;
+        peer.connections.apply(connections);
         let has_auto_news =
             (&peer.status.auto_nat, &peer.status.auto_failed) != (&header.status.auto_nat, &header.status.auto_failed);
-        self.is_stale |= !peer.status.is_same_for_maps(&header.status);
-        self.inputs.announcers.confirm(node, &header.status);
-        (peer.status, peer.cursor, peer.floor, peer.answered) = (header.status, header.next, header.floor, Some(now()));
-        let written = running.program.program_sender(node, peer, is_new_session);
-        running.program.has_failed |= written.is_err();
-        running.flows.handovers.expect(labels.unwrap_or_default());
-        let own = Some(number(self.inputs.config.node));
-        let repairs = running.flows.merge(&mut running.program, &flows, offset, own);
-        self.metrics.repairs.increment(repairs);
-        running.flows.handovers.expect(Vec::new());
+        self.follow_header(node, header);
+        self.merge_response(arrival, &flows, labels);
         self.is_stale |= self.inputs.update_connections(now());
         if has_auto_news && !self.is_stale {
             self.update_auto();
@@ -418,6 +336,65 @@ impl Engine {
         self.reconcile(false);
         has_more
     }
+
+    fn follow_header(&mut self, node: NodeId, header: Header) {
+        let Some((running, peer)) = self.running.as_mut().zip(self.inputs.peers.get_mut(&node)) else {
+            return;
+        };
+        if header.status.is_running {
+            peer.ran = Some(now());
+        }
+        let is_new_session = session_of(peer.cursor) != session_of(header.next);
+        if is_new_session && peer.cursor.is_some() {
+            running.flows.stream.readers.forget_complete();
+        }
+        let transfer = peer.transfer.after(peer.progress(&header), now());
+        if std::mem::replace(&mut peer.transfer, transfer) != transfer && transfer == Transfer::Complete {
+            running.flows.request_full_sweep();
+        }
+        if !is_new_session && peer.cursor.is_some() && header.floor > peer.floor {
+            peer.count_lost_records(&running.program, node);
+        }
+        self.is_stale |= !peer.status.is_same_for_maps(&header.status);
+        self.inputs.announcers.confirm(node, &header.status);
+        let moved = &peer.status.held ^ &header.status.held;
+        (peer.status, peer.cursor, peer.floor, peer.answered) = (header.status, header.next, header.floor, Some(now()));
+        let written = running.program.program_sender(node, peer, is_new_session);
+        running.program.has_failed |= written.is_err();
+        self.inputs.note_moves(moved, now());
+    }
+
+    fn merge_response(&mut self, arrival: Arrival<'_>, flows: &[Flow], labels: Labels) {
+        let Some(running) = &mut self.running else { return };
+        let (own, table_created) = (number(self.inputs.config.node), running.flows.created);
+        let origin = Origin::Peer { own, table_created };
+        running.flows.handovers.expect(labels);
+        let missing = (running.flows).merge(
+            &mut Pass::new(&mut running.program, &self.inputs),
+            flows,
+            arrival.offset,
+            origin,
+        );
+        running.flows.handovers.expect(Vec::new());
+        self.metrics.repairs.increment(missing.len() as u64);
+        let receipts = &mut self.inputs.receipts;
+        let news = |receipts: &Receipts| (receipts.gap_number(), receipts.is_peer_retiring(arrival.peer));
+        let before = news(receipts);
+        receipts.note(arrival, (own, running.flows.stream.session), now());
+        if missing.iter().any(|flow| origin.returns(flow)) {
+            // The lost table has seen some packets of every address.
+            let addresses = self.inputs.cluster.addresses.keys();
+            addresses.for_each(|address| _ = self.inputs.moved.entry(*address).or_insert(table_created));
+            receipts.note_own_loss(table_created);
+        }
+        if news(receipts) != before {
+            running.flows.request_full_sweep();
+        }
+    }
+}
+
+fn session_of(cursor: Option<Cursor>) -> Option<u64> {
+    cursor.map(|cursor| cursor.session)
 }
 
 impl Running {
@@ -517,8 +494,4 @@ impl Program {
         self.peers = count;
         Ok(())
     }
-}
-
-pub(super) fn is_open(flow: &Flow) -> bool {
-    flow.has(flag::USED) && !flow.has(flag::CLOSED | flag::UNLINKED)
 }

@@ -163,7 +163,7 @@ impl Shared {
     }
 
     /// Does some work under the lock, then hands its reports to the observer.
-    fn with_reports<T>(&self, observer: &dyn Observer, work: impl FnOnce(&mut Engine) -> T) -> T {
+    pub(super) fn with_reports<T>(&self, observer: &dyn Observer, work: impl FnOnce(&mut Engine) -> T) -> T {
         let mut engine = self.engine();
         let result = work(&mut engine);
         let reports = (engine.running.as_mut())

@@ -1,10 +1,11 @@
 //! The flow table, mapped into this process. The program changes it at any time, so every field is atomic.
 
+use std::cmp::Ordering;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64};
 
 use super::mapped::{Atomic, MappedArray};
-use crate::abi::{Flow, LEASED, Mapping};
+use crate::abi::{FROM_CLIENT, FROM_ENDPOINT, Flow, LEASED, Mapping, flag};
 
 /// A [`Flow`] in the table.
 #[repr(C)]
@@ -44,6 +45,49 @@ impl Slot {
         };
         for (word, bits) in self.mapping.iter().zip(bytemuck::cast::<_, [u64; 12]>(bit)) {
             word.fetch_or(bits, Relaxed);
+        }
+    }
+
+    /// Writes the difference between a copy and its later state. What the program has changed meanwhile stays.
+    pub(crate) fn write_changes(&self, before: &Flow, after: &Flow) {
+        for side in [FROM_CLIENT, FROM_ENDPOINT] {
+            match after.bytes[side].cmp(&before.bytes[side]) {
+                Ordering::Greater => _ = self.bytes[side].fetch_max(after.bytes[side], Relaxed),
+                Ordering::Less => self.bytes[side].store(after.bytes[side], Relaxed),
+                Ordering::Equal => {}
+            }
+            if after.packets[side] != before.packets[side] {
+                self.packets[side].fetch_max(after.packets[side], Relaxed);
+            }
+        }
+        if after.seen != before.seen {
+            self.seen.fetch_max(after.seen, Relaxed);
+        }
+        let numbers = |flow: &Flow| [flow.sequence[0], flow.sequence[1], flow.ack, flow.carrier, flow.term];
+        let words = [
+            &self.sequence[0],
+            &self.sequence[1],
+            &self.ack,
+            &self.carrier,
+            &self.term,
+        ];
+        for ((word, before), after) in words.into_iter().zip(numbers(before)).zip(numbers(after)) {
+            if before != after {
+                word.store(after, Relaxed);
+            }
+        }
+        // The program ends a handshake itself, because it keeps the budget of half-open flows.
+        let cleared = before.flags & !after.flags & !(flag::HALF_OPEN | flag::UNVERIFIED_ACK);
+        let mut added = after.flags & !before.flags;
+        if cleared != 0 {
+            self.flags.fetch_and(!cleared, Relaxed);
+            // The next request may have passed meanwhile.
+            if self.bytes[FROM_CLIENT].load(Relaxed) > after.bytes[FROM_CLIENT] {
+                added |= cleared & flag::REQUESTED;
+            }
+        }
+        if added != 0 {
+            self.flags.fetch_or(added, Relaxed);
         }
     }
 

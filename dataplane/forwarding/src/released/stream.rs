@@ -14,7 +14,7 @@ use guideway_plan::session::LocalSessionId;
 
 use crate::abi::{Flow, Mapping, flag};
 use crate::connections::SharedList;
-use crate::stream::{self, Cursor, Header, Labels, Proxied, Status};
+use crate::stream::{self, Cursor, Format, Header, Labels, Status};
 use crate::{offsets, quic};
 
 const NOW: i64 = 1 << 40;
@@ -31,9 +31,13 @@ fn responses_match_the_release() {
         let byte = |offset| u8::from_str_radix(&hex[offset..][..2], 16).expect("hexadecimal digits");
         let bytes: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
         assert_eq!(response.encode(), bytes, "{}", response.case);
-        let (_, rest) = stream::split_proxied(&bytes).expect("connections");
-        let (labels, rest) = stream::split_labels(rest).expect("labels");
-        let (header, flows) = stream::decode_response(rest).expect("a response");
+        let stream::Response {
+            labels,
+            mut header,
+            flows,
+            ..
+        } = stream::Response::decode(&bytes).expect("a response");
+        assert_eq!(std::mem::take(&mut header.status.auto_failed), response.status.auto_nat);
         assert_eq!(
             (labels, header.status, flows),
             (response.labels, response.status, response.flows)
@@ -72,7 +76,10 @@ struct Response {
 impl Response {
     fn encode(&self) -> Vec<u8> {
         let header = Header {
-            status: self.status.clone(),
+            status: Status {
+                auto_failed: self.status.auto_nat.clone(),
+                ..self.status.clone()
+            },
             now: NOW,
             floor: 3,
             next: Some(Cursor {
@@ -82,12 +89,14 @@ impl Response {
             }),
             has_more: false,
         };
-        let response = stream::with_auto(stream::encode(&header, &self.flows), [&self.status]);
-        let proxied = Proxied {
-            auto_failed: self.status.auto_nat.clone(),
+        let response = stream::Response {
+            header,
+            progress: None,
+            labels: self.labels.clone(),
             connections: connections().lock().read(None),
+            flows: self.flows.clone(),
         };
-        stream::with_proxied(stream::with_labels(response, &self.labels), &proxied)
+        response.encode(Format::Level11)
     }
 }
 
@@ -167,6 +176,7 @@ fn connection() -> Connection {
         listener: "main".into(),
     };
     let labels = SessionLabels {
+        uid: guideway_plan::session::SessionUid::default(),
         socket: SocketKey {
             protocol: Protocol::Tcp,
             address: BindAddress::Exactly(host(100, 0).ip()),

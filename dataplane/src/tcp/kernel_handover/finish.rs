@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use guideway_accounting::handover::{Connection, HandoverError, HelloLabels, KernelForwarding, Permits, SessionLabels};
 use guideway_plan::node::Protocol;
-use guideway_plan::session::{HandoverFailure, LocalSessionId};
+use guideway_plan::session::{HandoverFailure, LocalSessionId, SessionUid};
 
 use super::{HandoverStep, Progress};
 use crate::admission::Permit;
@@ -13,7 +13,7 @@ use crate::core::session::{Half, State};
 use crate::core::slab::Key;
 use crate::core::time::Micros;
 use crate::io::sockets::repair;
-use crate::listener::session_ids::local_id;
+use crate::listener::session_ids::{local_id, session_uid};
 use crate::state::affinity::AffinityRef;
 use crate::state::limits::endpoint_slots::EndpointSlot;
 use crate::tcp::record::Record;
@@ -36,7 +36,7 @@ impl Sessions {
         let Some(record) = self.records.get_mut(key) else {
             return HandoverStep::Over;
         };
-        let Err(error) = record.hand_over(id, now, &**kernel) else {
+        let Err(error) = record.hand_over((id, session_uid(self.shared.config.identity, id)), now, &**kernel) else {
             self.release_handed_over(key, id);
             return HandoverStep::Over;
         };
@@ -104,7 +104,7 @@ impl Record {
     /// Leaves the sockets paused, and possibly in repair mode.
     fn hand_over(
         &mut self,
-        id: LocalSessionId,
+        (id, uid): (LocalSessionId, SessionUid),
         now: Micros,
         kernel: &dyn KernelForwarding,
     ) -> Result<(), HandoverError> {
@@ -125,7 +125,7 @@ impl Record {
         let [Ok(client), Ok(endpoint)] = sockets.map(repair::enter) else {
             return Err(failed);
         };
-        let labels = self.labels();
+        let labels = self.labels(uid);
         let has_preamble = self.session_settings.proxy.is_some() || labels.hello.is_some();
         let connection = Connection {
             id,
@@ -148,10 +148,11 @@ impl Record {
         result
     }
 
-    fn labels(&self) -> SessionLabels {
+    fn labels(&self, uid: SessionUid) -> SessionLabels {
         let (stats, names) = (&self.stats, &self.stats.listener.names);
         let hello = self.tls.as_ref().and_then(|tls| tls.hello.as_ref());
         SessionLabels {
+            uid,
             socket: names.listener_socket(),
             listener: Arc::clone(&names.listener),
             route: Arc::clone(&names.route),

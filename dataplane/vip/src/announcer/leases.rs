@@ -6,6 +6,8 @@ use std::net::IpAddr;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
+use guideway_netlink::ANCHOR;
+
 use super::{Kernel, Lease, Shared};
 use crate::core::RENEWAL;
 use crate::host::netlink::Netlink;
@@ -24,6 +26,8 @@ struct Leases {
     /// The interfaces that pools name.
     named: BTreeSet<String>,
     failed_at: BTreeMap<IpAddr, Instant>,
+    /// The interfaces with an IPv4 address of their own, from which the anchor has been removed.
+    unanchored: BTreeSet<u32>,
     /// Installed leases that this round has not renewed yet.
     due: BTreeSet<Lease>,
 }
@@ -35,6 +39,7 @@ pub(super) fn run(shared: &Shared, may_lease: Arc<dyn Fn() -> bool + Send + Sync
         kernel: Kernel::clone(&shared.mailbox().kernel),
         named: BTreeSet::new(),
         failed_at: BTreeMap::new(),
+        unanchored: BTreeSet::new(),
         due: BTreeSet::new(),
     };
     let mut next_round = Instant::now();
@@ -122,6 +127,17 @@ impl Leases {
             none => none.insert(Netlink::open()?),
         };
         let host = Host::scan(netlink, &self.named)?;
+        // An interface may have lost its own address only for a moment, as with `ifdown` and `ifup`.
+        let with_ipv4 = BTreeSet::from_iter(
+            host.addresses
+                .iter()
+                .filter(|own| own.address.is_ipv4())
+                .map(|own| own.interface),
+        );
+        for interface in with_ipv4.difference(&self.unanchored) {
+            let _had_none = netlink.release(*interface, ANCHOR.into()).is_err();
+        }
+        self.unanchored = with_ipv4;
         if needs_witnesses {
             let mut witnesses = netlink.ipv4_neighbours(WITNESSES)?;
             if let Some(IpAddr::V4(gateway)) = netlink.gateway(true) {

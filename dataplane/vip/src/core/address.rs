@@ -54,6 +54,7 @@ pub(super) struct Context<'a> {
     pub(super) voters: &'a BTreeSet<NodeId>,
     pub(super) leaving: Option<MoveReason>,
     pub(super) has_listened: bool,
+    pub(super) has_leader: bool,
     pub(super) witness: Option<Duration>,
     pub(super) hook_timing: HookTiming,
 }

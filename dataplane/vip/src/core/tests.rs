@@ -153,3 +153,28 @@ fn owner_without_a_leader_yields_only_to_a_node_that_has_one() {
     assert_eq!(owners_after_leader_loss(1000), [2]);
     assert_eq!(owners_after_leader_loss(100), [1], "all have lost it");
 }
+
+/// The switch passes nothing between two nodes. Node 2 takes the address too, and gives it up because only node 1 reaches the witness.
+#[test]
+fn neighbors_return_to_the_owner_after_an_unheard_node_has_given_up() {
+    let (mut nodes, mut announcers) = ([1, 2].map(|node| start(node, 1)), Vec::new());
+    for tick in 0..1500 {
+        let now = tick * TICK;
+        if tick == 1100 {
+            nodes[1].set_addresses([(assignment(0), false)]);
+            nodes[1].set_installed(|_| false);
+        }
+        nodes[1].set_leader_lost(tick >= 600);
+        for node in 0..2 {
+            nodes[node].witnessed(now);
+            let actions = nodes[node].step(now);
+            announcers.extend(actions.announcements.iter().map(|_| node + 1));
+            if let Some(heartbeat) = actions.heartbeat.filter(|_| tick < 600) {
+                nodes[1 - node].receive_with_leader(&heartbeat, true, now);
+            }
+        }
+    }
+    assert_eq!(nodes.each_ref().map(|node| node.leases().count()), [1, 0]);
+    assert!(announcers.contains(&2));
+    assert_eq!(announcers.last(), Some(&1));
+}

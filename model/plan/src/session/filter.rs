@@ -9,7 +9,7 @@ use guideway_resources::settings::ForwardingMode;
 use serde::{Deserialize, Serialize};
 
 use super::address_match::{AddressMatch, ServerMatch};
-use super::{SessionQueryError, SessionRow, SessionState};
+use super::{SessionId, SessionQueryError, SessionRow, SessionState, SessionUid};
 use crate::node::{NodeId, Protocol};
 use crate::plan::Why;
 
@@ -59,6 +59,9 @@ enum Field {
     Source(AddressMatch),
     /// The client or the source.
     Address(AddressMatch),
+    Id(SessionUid),
+    /// A name that it has or has had.
+    Name(SessionId),
     /// Another node would continue the session.
     Survives {
         has_peer: bool,
@@ -96,6 +99,15 @@ impl SessionFilter {
     pub fn parse_with(selector: &str, servers: parse::Servers<'_>) -> Result<SessionFilter, SessionQueryError> {
         Ok(SessionFilter {
             tests: parse::tests(selector, servers)?,
+        })
+    }
+
+    /// The session with this ID, or that has had this name on any node; `None` if the text is neither.
+    pub fn of_session(text: &str) -> Option<SessionFilter> {
+        let name = || text.parse::<SessionId>().ok().filter(|name| name.to_string() == text);
+        let field = text.parse().ok().map(Field::Id).or_else(|| name().map(Field::Name))?;
+        Some(SessionFilter {
+            tests: vec![Test { field, negated: false }],
         })
     }
 
@@ -167,6 +179,8 @@ impl SessionFilter {
             Field::Bytes(_) => Some("bytes"),
             Field::Survives { .. } => Some("survives"),
             Field::Node(_)
+            | Field::Id(_)
+            | Field::Name(_)
             | Field::Port(_)
             | Field::Source(_)
             | Field::Address(_)
@@ -210,6 +224,8 @@ impl Field {
                 .is_some_and(|endpoint| wanted.matches(row.namespace(), endpoint)),
             Field::Client(wanted) => wanted.matches(row.client),
             Field::Port(port) => row.port == *port,
+            Field::Id(uid) => row.uid == *uid,
+            Field::Name(name) => name.is_name_of(row.id.protocol, row.uid),
             Field::Source(wanted) if row.forwarding() == ForwardingMode::DirectReturn => wanted.matches(row.client),
             Field::Source(wanted) => row.source.is_some_and(|source| wanted.matches(source)),
             Field::Address(wanted) => {

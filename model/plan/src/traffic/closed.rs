@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::node::{Incarnation, NodeId, Protocol};
 use crate::plan::ListenerName;
 pub use crate::session::address_match::AddressMatch;
-use crate::session::{LocalSessionId, Performance, ServerMatch, SessionId, is_default};
+use crate::session::{LocalSessionId, Performance, ServerMatch, SessionId, SessionUid, is_default};
 
 /// A class of close reasons.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +54,9 @@ pub struct ClosedSession {
     /// The ID that it had on its node while it was open.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<LocalSessionId>,
+    /// The ID that it had in the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uid: Option<SessionUid>,
     /// The node's incarnation. The data plane does not know it, so the node adds it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incarnation: Option<Incarnation>,
@@ -140,8 +143,10 @@ pub enum ClosedField {
     Outcome(Outcome),
     /// [`ClosedSession::error`]
     Error(bool),
-    /// [`ClosedSession::session_id`]
+    /// [`ClosedSession::session_id`], or an earlier name.
     Session(SessionId),
+    /// [`ClosedSession::uid`]
+    Uid(SessionUid),
     /// The port that the client dialled.
     Port(u16),
     /// The address that the endpoint saw as its client.
@@ -213,6 +218,8 @@ impl ClosedSession {
             ClosedField::Reason(reason) => self.reason == *reason,
             ClosedField::Outcome(outcome) => self.outcome == *outcome,
             ClosedField::Error(wanted) => self.error == *wanted,
+            ClosedField::Uid(uid) => self.uid == Some(*uid),
+            ClosedField::Session(id) if self.uid.is_some_and(|uid| id.is_name_of(self.protocol, uid)) => true,
             ClosedField::Session(id) => {
                 (self.id.node, self.session) == (id.node, Some(id.local))
                     && self.incarnation.is_none_or(|own| own == id.incarnation)

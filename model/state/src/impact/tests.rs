@@ -55,6 +55,7 @@ fn sessions(plan: &Plan, listener: &str) -> Vec<SessionRow> {
             panic!("an endpoint");
         };
         SessionRow {
+            uid: Default::default(),
             id: LocalSessionId {
                 protocol: socket.protocol,
                 worker: 0,

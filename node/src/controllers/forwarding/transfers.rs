@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use guideway_consensus::Consensus;
+use guideway_forwarding::Forwarder;
 use tokio::time::sleep;
 
 use crate::controllers::node_name::node_name;
@@ -44,6 +45,17 @@ async fn awaited(consensus: &Consensus, data_path: &DataPath) -> Option<String> 
     };
     let names = Vec::from_iter(peers.into_iter().map(|peer| node_name(consensus, peer)));
     (!names.is_empty()).then(|| format!("waiting for the flows of {}", names.join(" and ")))
+}
+
+/// Leaves the flows to the peers once the addresses have moved, and waits until those have all counts and closes.
+pub(crate) async fn retire(data_path: &DataPath) {
+    /// A peer that does not answer for this long counts as lost.
+    const DEADLINE: Duration = Duration::from_secs(3);
+    data_path.block_on_forwarder(Forwarder::retire).await;
+    let began = Instant::now();
+    while data_path.block_on_forwarder(Forwarder::has_retired).await == Some(false) && began.elapsed() < DEADLINE {
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Waits, at most for `deadline`, while a peer is about to have this node's flows. Returns for how long.

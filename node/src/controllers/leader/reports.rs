@@ -77,7 +77,7 @@ pub(super) fn has_lost_node(requested: &State, now: &State) -> bool {
 /// A report for each Drain whose counts have changed.
 pub(super) fn reports(state: &State, counted: &BTreeMap<NodeId, Counted>, now: UnixMillis) -> Vec<Command> {
     let differing = state.drains().filter_map(|drain| {
-        let mut remaining = with_pinned(state, drain, remaining(state, drain, counted)?)?;
+        let mut remaining = with_pinned(state, drain, remaining(state, drain, counted, now)?)?;
         let details = details(state, drain, counted, &mut remaining)?;
         let sum = |count: fn(&DrainDetails) -> u64| details.values().map(count).sum::<u64>();
         let is_known = drain.status.reported_at.is_some_and(|reported| {
@@ -130,14 +130,21 @@ fn details(
     )
 }
 
-/// Remaining sessions per live node, using the recorded count for a node that did not respond. `None` if a count is
+/// Remaining sessions per node that is live or may only be paused, using the recorded count for a node that did not respond. `None` if a count is
 /// unknown, or the drained node is absent or down: an incomplete sum could end the drain early.
-fn remaining(state: &State, drain: &Drain, counted: &BTreeMap<NodeId, Counted>) -> Option<BTreeMap<NodeId, u64>> {
+fn remaining(
+    state: &State,
+    drain: &Drain,
+    counted: &BTreeMap<NodeId, Counted>,
+    now: UnixMillis,
+) -> Option<BTreeMap<NodeId, u64>> {
     let endpoints = state.endpoints_of_drain(&drain.metadata.name);
     let target = drain.spec.target.drained();
     let recorded = recorded(state, drain);
-    let live = state.nodes().filter(|(_, record)| record.live);
-    let concerned = live.filter(|(_, record)| match target {
+    let present = state
+        .nodes()
+        .filter(|(_, record)| record.live || record.may_be_paused(now));
+    let concerned = present.filter(|(_, record)| match target {
         Some(Drained::Node(name)) => record.facts.name == name,
         Some(Drained::Endpoint(_) | Drained::Backend { .. } | Drained::Server { .. }) => !record.facts.witness,
         None => false,
@@ -195,6 +202,9 @@ mod tests {
     use super::*;
     use crate::fixture;
 
+    /// Long after node `c` went down.
+    const NOW: UnixMillis = UnixMillis(fixture::NOW.0 + 60_000);
+
     /// Nodes `a`, `b` and `c`, of which `c` is not live; a Backend with two endpoints, and Drains of one, of both, of a
     /// node.
     fn state() -> State {
@@ -230,7 +240,7 @@ mod tests {
 
     /// The reported counts, by Drain name.
     fn reported(state: &State, counted: &BTreeMap<NodeId, Counted>) -> BTreeMap<String, Vec<(u64, u64)>> {
-        let reports = reports(state, counted, fixture::NOW)
+        let reports = reports(state, counted, UnixMillis(NOW.0 + 5000))
             .into_iter()
             .map(|command| match command {
                 Command::ReportDrain {
@@ -307,12 +317,12 @@ mod tests {
     fn idle_counts_alone_are_reported_seldom() {
         let mut state = state();
         let mut both = BTreeMap::from([(NodeId(1), counted(9, [2, 3])), (NodeId(2), counted(8, [1, 0]))]);
-        for report in reports(&state, &both, fixture::NOW) {
-            fixture::apply(&mut state, fixture::NOW, report);
+        for report in reports(&state, &both, NOW) {
+            fixture::apply(&mut state, NOW, report);
         }
         both.get_mut(&NodeId(1)).expect("counted").idle_at = [(endpoint(2), 2)].into();
-        assert_eq!(reports(&state, &both, fixture::NOW), []);
-        let later = UnixMillis(fixture::NOW.0 + 3000);
+        assert_eq!(reports(&state, &both, NOW), []);
+        let later = UnixMillis(NOW.0 + 3000);
         for report in reports(&state, &both, later) {
             fixture::apply(&mut state, later, report);
         }
@@ -328,8 +338,8 @@ mod tests {
         let both: BTreeMap<NodeId, Counted> = [(NodeId(1), counted(9, [2, 3])), (NodeId(2), counted(8, [1, 0]))]
             .into_iter()
             .collect();
-        for report in reports(&state, &both, fixture::NOW) {
-            fixture::apply(&mut state, fixture::NOW, report);
+        for report in reports(&state, &both, NOW) {
+            fixture::apply(&mut state, NOW, report);
         }
         assert_eq!(reported(&state, &both), BTreeMap::new());
         // Only node 1 answers, and has one session less to the first endpoint.
@@ -339,10 +349,13 @@ mod tests {
             ("both".to_owned(), vec![(1, 4), (2, 1)]),
         ];
         assert_eq!(reported(&state, &one), expected.into_iter().collect());
-        // A lost node's sessions no longer count, and its own drain gets no report.
+        // A node that is marked down may only be paused.
         let (node, incarnation) = (NodeId(2), Incarnation(1));
-        fixture::apply(&mut state, fixture::NOW, Command::NodeDown { node, incarnation });
+        fixture::apply(&mut state, NOW, Command::NodeDown { node, incarnation });
+        let first = BTreeMap::from([(NodeId(1), counted(9, [2, 3]))]);
+        assert_eq!(reports(&state, &first, UnixMillis(NOW.0 + 2500)), []);
+        // A lost node's sessions no longer count, and its own drain gets no report.
         let expected = [("one".to_owned(), vec![(1, 2)]), ("both".to_owned(), vec![(1, 5)])];
-        assert_eq!(reported(&state, &both), expected.into_iter().collect());
+        assert_eq!(reported(&state, &first), expected.into_iter().collect());
     }
 }

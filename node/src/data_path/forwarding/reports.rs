@@ -166,7 +166,7 @@ fn count_failure(counts: &mut Counts, report: &Report) {
 /// Whether the endpoint has accepted a connection and ended it without a byte. The client may have answered that with a reset.
 fn has_hung_up(report: &Report, reason: Reason) -> bool {
     let is_silent = report.counts_replies && report.row.bytes[1] == 0;
-    is_silent && report.has_endpoint_ended_first && reason != Reason::ConnectFailed
+    is_silent && report.has_endpoint_ended_first && !matches!(reason, Reason::ConnectFailed | Reason::EndNotSeen)
 }
 
 /// The forwarder names shortages of ports and slots itself.

@@ -25,7 +25,10 @@ const RATE_WINDOW: std::time::Duration = std::time::Duration::from_secs(2);
 
 impl ConsensusCluster {
     async fn sample(&self, id: SessionId) -> Result<Option<SessionDetail>, NodeSilent> {
-        // A node that is down has no reachable sessions.
+        if !self.rpc.paused_nodes_where(|node, _| node == id.node).is_empty() {
+            return Err(NodeSilent { node: id.node });
+        }
+        // A node that is lost has no sessions.
         if !self.rpc.live_nodes().contains(&id.node) {
             return Ok(None);
         }
@@ -49,6 +52,9 @@ impl Sessions for ConsensusCluster {
             let wanted = self
                 .rpc
                 .live_nodes_where(|node, name| query.filter.wants_node(node, name));
+            let paused = self
+                .rpc
+                .paused_nodes_where(|node, name| query.filter.wants_node(node, name));
             if !query.marked
                 && let Some(timed) = timed_pages::query(&query)
             {
@@ -60,7 +66,7 @@ impl Sessions for ConsensusCluster {
                 let results = results.await;
                 return FoundSessions {
                     page: timed_pages::merge(&timed, results.responses),
-                    silent: results.silent,
+                    silent: [results.silent, paused].concat(),
                 };
             }
             let requests = wanted
@@ -73,7 +79,7 @@ impl Sessions for ConsensusCluster {
             let results = results.await;
             FoundSessions {
                 page: query.merge(results.responses.into_iter().map(|(_, page)| page)),
-                silent: results.silent,
+                silent: [results.silent, paused].concat(),
             }
         }
         .boxed()
@@ -82,8 +88,11 @@ impl Sessions for ConsensusCluster {
     fn session_events(&self, filter: SessionFilter, after: WatchCursors) -> BoxFuture<'_, FoundEvents> {
         async move {
             let wanted = self.rpc.live_nodes_where(|node, name| filter.wants_node(node, name));
-            let gone = after.iter().map(|(node, _)| node).filter(|node| !wanted.contains(node));
-            let gone = gone.collect();
+            let paused = self.rpc.paused_nodes_where(|node, name| filter.wants_node(node, name));
+            let gone = after.iter().map(|(node, _)| node);
+            let gone = gone
+                .filter(|node| !wanted.contains(node) && !paused.contains(node))
+                .collect();
             let (mut requests, mut unknown) = (Vec::new(), Vec::new());
             for node in wanted {
                 match after.get(node) {
@@ -102,7 +111,7 @@ impl Sessions for ConsensusCluster {
             FoundEvents {
                 told: results.responses,
                 unknown,
-                silent: results.silent,
+                silent: [results.silent, paused].concat(),
                 gone,
             }
         }
@@ -132,6 +141,9 @@ impl Sessions for ConsensusCluster {
     fn close_sessions(&self, ids: Vec<SessionId>) -> BoxFuture<'_, ClosedSessions> {
         async move {
             let live = self.rpc.live_nodes();
+            let paused = self
+                .rpc
+                .paused_nodes_where(|node, _| ids.iter().any(|id| id.node == node));
             let mut by_start: BTreeMap<(NodeId, Incarnation), Vec<LocalSessionId>> = BTreeMap::new();
             for id in ids.into_iter().filter(|id| live.contains(&id.node)) {
                 by_start.entry((id.node, id.incarnation)).or_default().push(id.local);
@@ -151,6 +163,7 @@ impl Sessions for ConsensusCluster {
             });
             let mut results = results.await;
             results.silent.dedup();
+            results.silent.extend(paused);
             ClosedSessions {
                 closed: results.responses.iter().map(|(_, count)| count).sum(),
                 silent: results.silent,
@@ -164,7 +177,7 @@ impl Sessions for ConsensusCluster {
             let request = RpcRequest::Impact {
                 commands: change.commands.clone(),
             };
-            let results = self.rpc.call_all(&request, |response| match response {
+            let results = self.rpc.call_all_with_sessions(&request, |response| match response {
                 RpcResponse::Impact(counts) => Some(counts),
                 _ => None,
             });

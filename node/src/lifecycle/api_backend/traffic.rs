@@ -7,7 +7,7 @@ use crate::rpc::{RpcClient, RpcRequest, RpcResponse};
 
 pub(super) async fn stats(client: &RpcClient, query: StatsQuery) -> FoundStats {
     let request = RpcRequest::TrafficStats(query);
-    let results = client.call_all(&request, |response| match response {
+    let results = client.call_all_with_sessions(&request, |response| match response {
         RpcResponse::TrafficStats(stats) => Some(stats),
         _ => None,
     });
@@ -20,7 +20,7 @@ pub(super) async fn stats(client: &RpcClient, query: StatsQuery) -> FoundStats {
 
 pub(super) async fn closed_sessions(client: &RpcClient, query: ClosedQuery) -> FoundClosed {
     let request = RpcRequest::ClosedSessions(query.clone());
-    let results = client.call_all(&request, |response| match response {
+    let results = client.call_all_with_sessions(&request, |response| match response {
         RpcResponse::ClosedSessions(sessions) => Some(sessions),
         _ => None,
     });

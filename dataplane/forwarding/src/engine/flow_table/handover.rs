@@ -7,17 +7,21 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use guideway_accounting::handover::{Connection, HandoverError, Permits, SessionLabels};
 use guideway_plan::plan::{ClientSettings, Pool};
-use guideway_plan::session::{Handover, HandoverFailure, LocalSessionId, SessionRow};
+use guideway_plan::session::{Handover, HandoverFailure, LocalSessionId, SessionRow, SessionUid};
 
+use super::Pass;
 use super::quic::ClosedFlows;
 use super::tracked::Tracked;
 use crate::abi::{self, Code, FROM_CLIENT, FROM_ENDPOINT, Flow, Operation, flag};
 use crate::engine::proxy_sources::Cursors;
 use crate::engine::services::{Names, Service};
-use crate::engine::{Engine, FlowTable, Inputs, Program, now, number, random};
+use crate::engine::{Engine, FlowTable, Inputs, Program, now, number};
 use crate::lifetime::nanoseconds;
 use crate::offsets;
 use crate::stream::Labels;
+
+/// Ends the labels in an export, since no flow ID is encoded so. The sessions' IDs follow.
+const BEFORE_UIDS: [u8; 11] = [0xff; 11];
 
 /// Counts a session toward the proxy's limits, by its labels, its listener's settings, its pool and its endpoint there.
 pub(crate) type Readmit = Box<dyn Fn(&SessionLabels, &ClientSettings, &Pool, SocketAddr) -> Permits + Send>;
@@ -100,12 +104,16 @@ impl FlowTable {
             .hops
             .set(abi::address(endpoint.peer.ip()), Some(path.hop)))
         .map_err(|_| HandoverError::Failed(HandoverFailure::SystemError))?;
-        let mut mapping = offsets::mapping(connection, [of_client.timestamp, of_endpoint.timestamp], random());
+        let mut mapping = offsets::mapping(
+            connection,
+            [of_client.timestamp, of_endpoint.timestamp],
+            connection.labels.uid.0,
+        );
         let service = (inputs.services.as_ref()).and_then(|services| services.labeled(&connection.labels));
         if connection.needs_lease || service.is_some_and(|service| inputs.needs_lease(service)) {
             mapping.why |= abi::LEASED;
         }
-        let mut operations = vec![Operation::with(Code::Install, 0, mapping)];
+        let mut operations = [Operation::with(Code::Install, 0, mapping)];
         program.operate(&mut operations);
         let slot = operations[0].slot;
         let cell = (program.kernel.slots.get(slot)).ok_or(HandoverError::Failed(HandoverFailure::FlowTableFull))?;
@@ -131,7 +139,7 @@ impl FlowTable {
         cell.carrier.store(number(inputs.config.node), Relaxed);
         cell.flags.fetch_or(flags, Relaxed);
         program.inherit_performance(slot, &connection.performance, connection.labels.hello.is_some());
-        Tracked::of(&mut self.tracked, slot).accounted = connection.bytes;
+        Tracked::of(&mut self.tracked, slot).life.skip_bytes(connection.bytes);
         let session = Session {
             slot,
             labels: Arc::new(connection.labels.clone()),
@@ -141,9 +149,7 @@ impl FlowTable {
         self.handovers.insert(mapping.id, session);
         (self.handovers.stale_conntrack).extend([(client.peer, client.local), (endpoint.local, endpoint.peer)]);
         // This puts the flow into the replication stream.
-        operations.clear();
-        self.visit(program, inputs, slot, now(), &mut operations);
-        program.operate(&mut operations);
+        self.visit(&mut Pass::new(program, inputs), slot);
         Ok(())
     }
 }
@@ -197,6 +203,7 @@ impl Handovers {
         if let Some(Session { labels, id, .. }) = self.session(flow) {
             let protocols = labels.hello.as_ref().and_then(|hello| hello.protocols.as_deref());
             (row.id, row.client, row.peer) = (id.unwrap_or(row.id), labels.client, labels.peer);
+            row.uid = labels.uid.known().unwrap_or(row.uid);
             (row.why, row.sni) = (labels.why, labels.server_name());
             row.alpn = protocols
                 .and_then(|protocols| protocols.split(',').next())
@@ -275,14 +282,19 @@ impl Handovers {
     /// The labels for the next process. No connection is handed over until [`Handovers::resume`].
     pub(crate) fn export(&mut self) -> Vec<u8> {
         self.is_suspended = true;
-        let mut bytes = Vec::new();
+        let (mut bytes, mut uids) = (Vec::new(), Vec::new());
         for (flow_id, session) in &self.sessions {
             let exported: Exported = (*flow_id, Arc::clone(&session.labels), session.id);
             if bytes.len() < MAX_EXPORT_BYTES {
                 bytes = postcard::to_extend(&exported, bytes).unwrap_or_default();
+                uids.push((*flow_id, session.labels.uid));
             }
         }
-        bytes
+        if uids.is_empty() {
+            return bytes;
+        }
+        bytes.extend(BEFORE_UIDS);
+        postcard::to_extend(&uids, bytes).unwrap_or_default()
     }
 
     /// Takes the result of [`Handovers::export`], before the last merge of that process's flows.
@@ -291,6 +303,14 @@ impl Handovers {
         while let Ok(((flow_id, labels, id), rest)) = postcard::take_from_bytes::<Exported>(bytes) {
             self.expected.insert(flow_id, (labels, id));
             bytes = rest;
+        }
+        let uids = bytes
+            .strip_prefix(&BEFORE_UIDS)
+            .and_then(|rest| postcard::from_bytes::<Vec<(u64, SessionUid)>>(rest).ok());
+        for (flow_id, uid) in uids.unwrap_or_default() {
+            if let Some((labels, _)) = self.expected.get_mut(&flow_id) {
+                Arc::make_mut(labels).uid = uid;
+            }
         }
     }
 

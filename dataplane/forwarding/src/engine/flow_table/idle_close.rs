@@ -13,9 +13,11 @@ use std::sync::atomic::Ordering::{AcqRel, Relaxed};
 
 use guideway_accounting::IdleSession;
 
+use super::Pass;
 use super::listing::session;
 use crate::abi::{self, FROM_CLIENT, FROM_ENDPOINT, Flow, TCP_FIN, flag};
 use crate::engine::{Engine, FlowTable, Inputs, Program, now};
+use crate::lifecycle::Event;
 use crate::lifetime::SECOND;
 use crate::packets;
 use crate::session::Reason;
@@ -74,9 +76,10 @@ impl Engine {
         };
         let (flows, program, inputs) = (&mut running.flows, &mut running.program, &self.inputs);
         // The visit clears the flags of activity, so that any later packet makes the compare-and-swap fail.
-        let mut operations = Vec::new();
-        flows.visit(program, inputs, slot, now(), &mut operations);
-        program.operate(&mut operations);
+        flows.visit(&mut Pass::new(program, inputs), slot);
+        if !(flows.tracked.get(slot as usize)).is_some_and(|tracked| tracked.life.may_close(now(), inputs)) {
+            return false;
+        }
         let Some(flow) = session(program, inputs, slot).filter(|flow| {
             let is_held = inputs.cluster.holds(flow.mapping.client.destination().ip());
             is_held && !flow.has(flag::ABORTED | flag::ACTIVE[FROM_CLIENT] | flag::ACTIVE[FROM_ENDPOINT])
@@ -114,11 +117,10 @@ impl Engine {
 
 impl FlowTable {
     fn finish(&mut self, program: &mut Program, inputs: &Inputs, slot: u32, flow: &Flow, reason: Reason) {
-        let (mut operations, due) = (Vec::new(), now() + ACK_TIMEOUT);
+        let due = now() + ACK_TIMEOUT;
         program.send_to_client(flow, (fin_sequence(flow), flow.sequence[FROM_CLIENT]), true);
         self.idle_closes.set(slot, flow, State::FinSent { tries: 1, due });
-        self.close(program, inputs, slot, flow, reason, &mut operations);
-        program.operate(&mut operations);
+        self.notify(&mut Pass::new(program, inputs), slot, Event::Close(reason));
     }
 
     /// Handles a dropped segment of a flow that is being closed in this way. Returns false if it gets the usual reset.

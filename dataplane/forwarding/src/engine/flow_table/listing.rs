@@ -4,16 +4,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use guideway_plan::session::{LocalSessionId, Performance, SessionDetail, SessionRow, SessionState};
+use guideway_plan::session::{LocalSessionId, Performance, SessionDetail, SessionRow, SessionState, SessionUid};
 use guideway_plan::values::ForwardingMode;
 
+use super::Pass;
 use crate::abi::{FROM_CLIENT, FROM_ENDPOINT, Flow, flag, mode};
-use crate::engine::peers::is_open;
 use crate::engine::services::{Names, Service};
 use crate::engine::{Engine, FlowTable, Inputs, Program, Running, now, number};
-use crate::lifetime;
+use crate::lifecycle::Peers;
 use crate::session::{Event, Reason, Report};
 use crate::tables::WHYS;
+use crate::{lifecycle, lifetime};
 
 /// Slots that are listed under one lock.
 const SLICE: u32 = 4096;
@@ -53,6 +54,7 @@ pub(in crate::engine) fn row(
     let elapsed = |since: i64| Duration::from_nanos(u64::try_from(now - since).unwrap_or(0));
     SessionRow {
         id: id(slot, flow),
+        uid: SessionUid(flow.mapping.id),
         listener: Arc::clone(&names.listener),
         route: Arc::clone(&names.route),
         client: flow.mapping.client.source(),
@@ -110,6 +112,10 @@ impl FlowTable {
         self.reports.last_mut()
     }
 
+    fn is_closing(&self, slot: u32) -> bool {
+        (self.tracked.get(slot as usize)).is_some_and(|tracked| tracked.life.is_closing())
+    }
+
     pub(super) fn session_row(&self, inputs: &Inputs, slot: u32, flow: &Flow, now: i64) -> SessionRow {
         self.handovers.label(self.flow_row(inputs, slot, flow, now), flow)
     }
@@ -140,15 +146,15 @@ pub(super) fn session(program: &Program, inputs: &Inputs, slot: u32) -> Option<F
 
 fn open_flow(program: &Program, slot: u32) -> Option<Flow> {
     let flow = program.kernel.slots.get(slot)?.read();
-    let is_session = !flow.is_affinity_entry() && !flow.is_quic() && !lifetime::is_abandoned(&flow, now);
-    (is_open(&flow) && is_session && lifetime::ending(&flow).is_none()).then_some(flow)
+    let is_session = flow.is_session() && !lifetime::is_abandoned(&flow, now);
+    (flow.is_open() && is_session && lifetime::ending(&flow).is_none()).then_some(flow)
 }
 
 impl Engine {
     /// The sessions in a slice of the table, and where the next begins.
     pub(crate) fn rows(&self, first: u32, now: i64) -> (Vec<SessionRow>, Option<u32>) {
         self.select_rows(first, now, |running, slot| {
-            session(&running.program, &self.inputs, slot)
+            session(&running.program, &self.inputs, slot).filter(|_| !running.flows.is_closing(slot))
         })
     }
 
@@ -188,7 +194,10 @@ impl Engine {
 
     pub(crate) fn detail(&self, id: LocalSessionId) -> Option<SessionDetail> {
         let (slot, flow) = self.find(id)?;
-        let running = self.running.as_ref()?;
+        let running = self
+            .running
+            .as_ref()
+            .filter(|running| !running.flows.is_closing(slot))?;
         Some(SessionDetail {
             row: running.flows.session_row(&self.inputs, slot, &flow, now()),
             performance: running.program.performance(slot, &flow),
@@ -206,16 +215,11 @@ impl Engine {
         let (Some((slot, _)), Some(running)) = (self.find(id), &mut self.running) else {
             return false;
         };
-        let mut operations = Vec::new();
-        running
-            .flows
-            .visit(&mut running.program, &self.inputs, slot, now(), &mut operations);
-        if let Some(flow) = session(&running.program, &self.inputs, slot) {
-            running
-                .flows
-                .close(&mut running.program, &self.inputs, slot, &flow, reason, &mut operations);
+        let mut pass = Pass::new(&mut running.program, &self.inputs);
+        running.flows.visit(&mut pass, slot);
+        if session(pass.program, pass.inputs, slot).is_some() {
+            running.flows.notify(&mut pass, slot, lifecycle::Event::Close(reason));
         }
-        running.program.operate(&mut operations);
         true
     }
 }

@@ -10,10 +10,11 @@ use guideway_accounting::handover::HandoverError;
 use guideway_accounting::handover::quic::{KernelFlow, KernelFlowState, QuicPath, Traffic};
 use guideway_plan::session::HandoverFailure;
 
+use super::Pass;
 use crate::abi::{self, Code, FROM_CLIENT, Flow, Operation, QuicIds, Tuple, flag};
-use crate::engine::peers::is_open;
 use crate::engine::{Engine, FlowTable, Inputs, Program, now, number, random};
 use crate::kernel::Lookups;
+use crate::lifecycle::Event;
 use crate::quic;
 use crate::session::Reason;
 
@@ -59,11 +60,7 @@ impl Engine {
         };
         // The visit makes this node the carrier, and puts the flow into the replication stream.
         handle.touch(flag::CHANGED);
-        let mut operations = Vec::new();
-        running
-            .flows
-            .visit(&mut running.program, &self.inputs, slot, now(), &mut operations);
-        running.program.operate(&mut operations);
+        (running.flows).visit(&mut Pass::new(&mut running.program, &self.inputs), slot);
         Ok((Box::new(handle), traffic(&flow)))
     }
 }
@@ -78,14 +75,13 @@ impl FlowTable {
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner),
         );
-        let mut operations = Vec::new();
+        let mut pass = Pass::new(program, inputs);
         for (slot, flow_id) in closed {
-            let flow = open_flow(&program.kernel.lookups, slot, flow_id);
-            if let Some(flow) = flow.filter(|flow| flow.carrier == number(inputs.config.node)) {
-                self.close(program, inputs, slot, &flow, Reason::EndpointGone, &mut operations);
+            let flow = open_flow(&pass.program.kernel.lookups, slot, flow_id);
+            if flow.is_some_and(|flow| flow.carrier == number(inputs.config.node)) {
+                self.notify(&mut pass, slot, Event::Close(Reason::EndpointGone));
             }
         }
-        program.operate(&mut operations);
     }
 
     /// A flow of the path from another source is replaced.
@@ -101,7 +97,7 @@ impl FlowTable {
         let find = |tuple: &Tuple| {
             lookups
                 .flow(&program.index_key, tuple)
-                .filter(|(_, flow)| is_open(flow))
+                .filter(|(_, flow)| flow.is_open())
         };
         if let Some((slot, flow)) = find(&Tuple::udp(path.endpoint, source)) {
             let (own, client) = (Tuple::udp(path.client, path.listener), &flow.mapping.client);
@@ -143,13 +139,13 @@ impl FlowTable {
 /// The source of the flow that a path has.
 pub(in crate::engine) fn source(lookups: &Lookups, index_key: &[u64; 10], path: &QuicPath) -> Option<SocketAddr> {
     let mut flows = quic::client_tuples(path).filter_map(|tuple| lookups.flow(index_key, &tuple));
-    let (_, flow) = flows.find(|(_, flow)| is_open(flow) && quic::is_of_path(flow, path))?;
+    let (_, flow) = flows.find(|(_, flow)| flow.is_open() && quic::is_of_path(flow, path))?;
     Some(flow.mapping.reply.destination())
 }
 
 fn open_flow(lookups: &Lookups, slot: u32, flow_id: u64) -> Option<Flow> {
     let flow = lookups.slots.get(slot)?.read();
-    (flow.mapping.id == flow_id && is_open(&flow)).then_some(flow)
+    (flow.mapping.id == flow_id && flow.is_open()).then_some(flow)
 }
 
 fn traffic(flow: &Flow) -> Traffic {

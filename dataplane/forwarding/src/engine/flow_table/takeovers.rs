@@ -50,7 +50,7 @@ impl Takeover {
 impl Takeovers {
     pub(super) fn add(&mut self, slot: u32, flow: &Flow, now: i64) {
         let is_known = self.open.get(&slot).is_some_and(|known| known.id == flow.mapping.id);
-        if is_known || flow.is_affinity_entry() || flow.is_quic() {
+        if is_known || !flow.is_session() {
             return;
         }
         let address = flow.mapping.client.destination().ip();
@@ -81,15 +81,6 @@ impl Takeovers {
             *self.resumed.entry(takeover.address).or_default() += 1;
             takeover.is_resumed = true;
         }
-    }
-
-    /// Whether this node has taken the flow over, and the endpoint has sent nothing but a reset since then.
-    pub(super) fn is_silent(&self, slot: u32, flow: &Flow) -> bool {
-        let Some(takeover) = self.open.get(&slot) else {
-            return false;
-        };
-        let has_data = takeover.has_reply && !flow.has(flag::RST[FROM_ENDPOINT]);
-        takeover.id == flow.mapping.id && !takeover.is_resumed && !has_data
     }
 
     pub(super) fn remove(&mut self, slot: u32) {

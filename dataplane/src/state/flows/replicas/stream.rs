@@ -4,7 +4,6 @@
 //! a batch has each open flow's state at the time of sending, so the order of the two does not matter, and a flow that ends
 //! before it is sent costs nothing. A peer that restarts, or falls behind the log, gets a new session.
 
-use std::collections::VecDeque;
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Bound;
@@ -12,6 +11,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Mutex, OnceLock};
 
 use guideway_plan::NodeId;
+use guideway_plan::change_log::ChangeLog;
 use guideway_plan::flow::FlowKey;
 use serde::{Deserialize, Serialize};
 
@@ -40,9 +40,7 @@ pub(super) struct Log {
 #[derive(Default)]
 struct LogState {
     /// Each with whether it is a removal.
-    entries: VecDeque<(FlowKey, Slot, bool)>,
-    /// The position of the first entry.
-    start: u64,
+    entries: ChangeLog<(FlowKey, Slot, bool), LOG_CAPACITY>,
     /// Whether `wake` was called since the log was last read.
     has_woken: bool,
 }
@@ -96,11 +94,7 @@ impl Log {
     pub(super) fn push(&self, flow: FlowKey, slot: Slot, is_removal: bool) {
         let Some(wake) = self.wake.get() else { return };
         let mut state = lock(&self.state);
-        if state.entries.len() == LOG_CAPACITY {
-            state.entries.pop_front();
-            state.start += 1;
-        }
-        state.entries.push_back((flow, slot, is_removal));
+        state.entries.push((flow, slot, is_removal));
         let has_woken = std::mem::replace(&mut state.has_woken, true);
         drop(state);
         if !has_woken {
@@ -144,10 +138,10 @@ impl FlowReplicas {
     pub fn next_batch(&self, cursor: &mut ReplicationCursor, keepalive: bool) -> ReplicationBatch {
         let mut log = lock(&self.log.state);
         log.has_woken = false;
-        if cursor.position.is_some_and(|position| position.log < log.start) {
+        if cursor.position.is_some_and(|position| !log.entries.has(position.log)) {
             self.resync(cursor);
         }
-        let log_end = log.start + log.entries.len() as u64;
+        let log_end = log.entries.end();
         let mut end = cursor.position.unwrap_or(Position {
             log: log_end,
             shard: 0,
@@ -157,8 +151,7 @@ impl FlowReplicas {
             // An unacknowledged first batch may have arrived, and its flows may have ended since.
             *cursor = ReplicationCursor::new(cursor.node);
         }
-        let skipped = usize::try_from(end.log - log.start).unwrap_or(usize::MAX);
-        let entries: Vec<_> = log.entries.iter().skip(skipped).take(BATCH[0]).copied().collect();
+        let entries = log.entries.since(end.log, BATCH[0]);
         drop(log);
         end.log += entries.len() as u64;
         let (now, mut changes) = (self.clock.now(), Vec::with_capacity(entries.len()));

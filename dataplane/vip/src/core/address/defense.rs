@@ -9,13 +9,17 @@ use crate::core::{Actions, is_within};
 const RIVALRY: Duration = Duration::from_millis(700);
 /// The shortest time between an owner's probes for a host that has taken the address without announcing it.
 const DUPLICATE_PROBE: Duration = Duration::from_secs(5);
+/// How often an owner announces an address while it does not hear every member.
+const REMINDER: Duration = Duration::from_secs(2);
 
 impl Address {
-    /// Whether the node has announced the address, and has sent nothing for it for a while.
+    /// Whether the node has announced the address, and has not probed for it for a while.
     pub(in crate::core) fn needs_duplicate_probe(&self, now: Duration) -> bool {
-        matches!(self.phase, Phase::Owning { .. })
-            && self.is_announced()
-            && !is_within(self.last_packet(), DUPLICATE_PROBE, now)
+        let Phase::Owning { since, .. } = self.phase else {
+            return false;
+        };
+        let repeats_until = since.max(self.contested) + OLD_LEASE;
+        self.is_announced() && !is_within(self.probed.max(Some(repeats_until)), DUPLICATE_PROBE, now)
     }
 
     pub(in crate::core) fn defer_probe(&mut self) {
@@ -42,7 +46,13 @@ impl Address {
             .is_some_and(|conflict| Some(conflict.last) > self.announced);
         let is_repeating =
             self.announced < Some(since.max(self.contested) + OLD_LEASE) && !is_within(self.announced, pause, now);
-        if is_repeating || (is_challenged && !is_within(self.announced, context.interval, now)) {
+        // A member that this node cannot hear may take the address and give it up again, and the neighbours would keep its MAC address.
+        // Only the side of a partition that has a leader calls them back.
+        let is_unheard = |member: &_| *member != context.node && self.alive(context).all(|(node, _)| node != *member);
+        let is_reminding = context.has_leader
+            && !is_within(self.announced, REMINDER, now)
+            && self.assignment.order.iter().any(is_unheard);
+        if is_repeating || is_reminding || (is_challenged && !is_within(self.announced, context.interval, now)) {
             self.deferred = Some(Deferred::Announcement);
             if self.announced.is_none() {
                 self.send_deferred(actions, now);

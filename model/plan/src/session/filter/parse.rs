@@ -14,7 +14,7 @@ const MAX_TERMS: usize = 32;
 
 /// The error message for an unknown field.
 const FIELDS: &str = "must be one of node, listener, gateway, route, namespace, endpoint, client, protocol, state, sni, \
-                      why, age, idle, bytes, port, source, address, survives";
+                      why, age, idle, bytes, port, source, address, survives, id";
 
 /// Finds a server by its name.
 pub(super) type Servers<'a> = &'a dyn Fn(&str) -> Option<ServerMatch>;
@@ -96,7 +96,7 @@ fn field(name: &str, operator: Operator, value: &str, servers: Servers<'_>) -> R
         "idle" => Ok(Field::Idle(bound(operator, span(value)?))),
         "bytes" => Ok(Field::Bytes(bound(operator, quantity(value)?))),
         "node" | "listener" | "gateway" | "route" | "namespace" | "endpoint" | "client" | "protocol" | "state"
-        | "sni" | "why" | "port" | "source" | "address" | "survives"
+        | "sni" | "why" | "port" | "source" | "address" | "survives" | "id"
             if measured =>
         {
             Err("must be compared with = or !=")
@@ -112,6 +112,7 @@ fn field(name: &str, operator: Operator, value: &str, servers: Servers<'_>) -> R
         "client" => Ok(Field::Client(place(value)?)),
         "source" => Ok(Field::Source(place(value)?)),
         "address" => Ok(Field::Address(place(value)?)),
+        "id" => value.parse().map(Field::Id).map_err(|_| "must be 16 hexadecimal digits"),
         "port" => value.parse().map(Field::Port).map_err(|_| "must be a port number"),
         "survives" if matches!(value, "true" | "false") => Ok(Field::Survives { has_peer: true }),
         "survives" => Err("must be true or false"),

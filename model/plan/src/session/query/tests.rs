@@ -13,6 +13,7 @@ use crate::session::{LocalSessionId, SessionState, SortKey};
 
 fn row(index: u32) -> SessionRow {
     SessionRow {
+        uid: Default::default(),
         id: LocalSessionId {
             protocol: Protocol::Tcp,
             worker: 0,

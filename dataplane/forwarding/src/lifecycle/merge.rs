@@ -1,0 +1,178 @@
+//! Applies the copy of a flow from another node, or from the previous process.
+
+use super::visit::YOUNG;
+use super::{Command, Log, Peers, Role, Step, counts, tenths};
+use crate::abi::{Code, FROM_CLIENT, Flow, flag};
+use crate::lifetime::{self, SECOND};
+
+/// The flags that mean the same on every node, and are never cleared.
+const SHARED: u32 =
+    flag::FIN[0] | flag::FIN[1] | flag::RST[0] | flag::RST[1] | flag::NO_SOCKET | flag::ENDPOINT_FIRST | flag::STICKY;
+
+/// A packet this much later than the last that the carrier knew of overrules its idle timeout.
+const LATER: i64 = 2 * SECOND;
+
+/// The source of copies.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Origin {
+    PreviousProcess,
+    /// This node has the number `own`, and may have lost the flows before `table_created`.
+    Peer {
+        own: u32,
+        table_created: i64,
+    },
+}
+
+impl Origin {
+    /// Whether it is a flow that this node has carried in a table which it has lost.
+    pub(crate) fn returns(self, remote: &Flow) -> bool {
+        matches!(self, Origin::Peer { own, table_created } if own == remote.carrier && remote.created <= table_created)
+    }
+
+    /// The flow to install for a copy that the table lacks. `successor` is the flow that has its tuple now.
+    pub(crate) fn admit(self, remote: &Flow, successor: Option<&Flow>, log: &mut Log, now: i64) -> Option<Flow> {
+        log.remember_missed_close(now, remote);
+        let is_own = matches!(self, Origin::Peer { own, .. } if own == remote.carrier);
+        let is_stale = successor.is_some_and(|flow| flow.created > remote.created) || (is_own && !self.returns(remote));
+        if remote.has(flag::CLOSED) || is_stale || log.remembers_close(remote) {
+            return None;
+        }
+        // As after a takeover, the handshake may have finished in the table that this node has lost.
+        let term = remote
+            .term
+            .saturating_add((is_own && remote.has(flag::HALF_OPEN)).into());
+        Some(Flow { term, ..*remote })
+    }
+}
+
+/// The copies of a batch that count, oldest flow first, with `offset` added to their times.
+///
+/// Of the changes to one flow, only the last counts. But a close is final unless it is a timeout: a peer that has forgotten the flow may have
+/// got it back from this node.
+pub(crate) fn latest(flows: &[Flow], offset: i64) -> Vec<Flow> {
+    let mut flows: Vec<&Flow> = flows.iter().rev().collect();
+    flows.sort_by_cached_key(|flow| (flow.mapping.id, !flow.is_closed_for_good()));
+    flows.dedup_by_key(|flow| flow.mapping.id);
+    flows.sort_by_cached_key(|flow| flow.created);
+    let shifted = |flow: &Flow| Flow {
+        seen: flow.seen.saturating_add(offset),
+        created: flow.created.saturating_add(offset),
+        ..*flow
+    };
+    flows.into_iter().map(shifted).collect()
+}
+
+/// A snapshot has this node's closed flows too, because the reader may have them already and have missed the close, as after an in-place
+/// upgrade or a pause. A mere timeout is left out. With DirectReturn, however, the client's FIN and a timeout are the usual end.
+pub(crate) fn belongs_in_snapshot(flow: &Flow, own: u32) -> bool {
+    let has_ended = !flow.has(flag::EXPIRED) || flow.has(flag::FIN[FROM_CLIENT]);
+    flow.is_open() || (flow.carrier == own && flow.has(flag::CLOSED) && has_ended)
+}
+
+impl<P: Peers> Step<'_, P> {
+    pub(super) fn merge(&mut self, remote: &Flow, was_in_snapshot: bool) {
+        let own = *self.flow;
+        if own.has(flag::CLOSED) {
+            // The carrier may have been lost before every peer had read its close.
+            if remote.is_open() && own.is_closed_for_good() && self.lacks_reports() {
+                self.commands.push(Command::Publish);
+            }
+            return;
+        }
+        // The other node has counted these in its metrics.
+        let gained = counts::merge(self.flow, remote);
+        self.life.accounted = [0, 1].map(|side| self.life.accounted[side] + gained[side]);
+        self.flow.flags |= remote.flags & SHARED | flag::CHANGED;
+        if remote.seen <= own.seen {
+            self.ignore_earlier_packets(own.packets);
+        }
+        if remote.has(flag::EXPIRED) && own.seen > remote.seen + LATER {
+            // Taking the flow over announces it again. A FIN that only the other node has seen still counts.
+            self.flow.term = own.term.max(remote.term);
+            self.flow.flags |= flag::ACTIVE[FROM_CLIENT];
+            return;
+        }
+        if remote.seen > own.seen {
+            self.flow.seen = remote.seen;
+            // The answer has passed the other node.
+            self.flow.flags &= !(flag::STRAY_SYN | flag::SECOND_STRAY_SYN);
+        }
+        let has_lost_flow = self.follow_claim(remote);
+        if own.has(flag::HALF_OPEN) && !remote.has(flag::HALF_OPEN) {
+            self.flow.flags &= !(flag::HALF_OPEN | flag::UNVERIFIED_ACK);
+            self.operate(Code::Establish);
+        } else if own.has(flag::HALF_OPEN) {
+            self.flow.flags |= remote.flags & flag::UNVERIFIED_ACK;
+        }
+        if remote.has(flag::CLOSED) {
+            return self.follow_close(remote, was_in_snapshot);
+        }
+        self.verify_reset();
+        // The peer waits for this node's counts, and for an end that only this node has seen.
+        let has_news = self.life.has_news || own.has(flag::ANY_ACTIVE);
+        // A claimant may have missed the last report of a lost carrier.
+        let has_missed_end = remote.term > own.term && own.flags & SHARED & !remote.flags != 0;
+        if has_missed_end || (has_news && (has_lost_flow || lifetime::ending(remote).is_some())) {
+            self.publish();
+        }
+    }
+
+    /// Returns whether this node has ceased to carry the flow.
+    fn follow_claim(&mut self, remote: &Flow) -> bool {
+        if (remote.term, remote.carrier) <= (self.flow.term, self.flow.carrier) {
+            return false;
+        }
+        (self.flow.term, self.flow.carrier) = (remote.term, remote.carrier);
+        if self.flow.is_open() {
+            self.operate(Code::CountReplica);
+        }
+        if remote.carrier != self.peers.own() {
+            return std::mem::replace(&mut self.life.role, Role::Replica) != Role::Replica;
+        }
+        // It is from an earlier process of this node. The peers read this table anew, and so see the claim.
+        match remote.term {
+            0 => self.life.role = Role::Carrier,
+            _ => self.await_answers(),
+        }
+        if self.now < self.flow.created + YOUNG {
+            self.publish();
+        }
+        false
+    }
+
+    fn follow_close(&mut self, remote: &Flow, was_in_snapshot: bool) {
+        let lingers = remote.is_tcp() && !remote.has(flag::HALF_OPEN);
+        // A peer that has forgotten the flow may have got it back from this node: from its snapshot, from a takeover during a partition,
+        // or from any report if the flow does not linger.
+        let may_return = was_in_snapshot || (self.life.published > 0 && (self.flow.term > 0 || !lingers));
+        self.flow.flags |= remote.flags & (flag::CLOSED | flag::ABORTED | flag::EXPIRED);
+        self.commands.push(Command::StartLinger);
+        // The address may have left the carrier, which could then not send them.
+        if remote.has(flag::ABORTED) && self.peers.holds(remote) {
+            self.commands.push(Command::ResetBothSides);
+        }
+        if may_return {
+            self.publish();
+        }
+        (self.life.published, self.life.order) = (tenths(self.now), None);
+        if !lingers || self.flow.has(flag::COUNTED) {
+            self.operate(if lingers { Code::Release } else { Code::Unlink });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn snapshot_has_the_close_of_a_direct_return_connection() {
+        let expired = flag::USED | flag::CLOSED | flag::EXPIRED;
+        let flows = [expired | flag::FIN[FROM_CLIENT], expired].map(|flags| Flow {
+            flags,
+            carrier: 2,
+            ..Flow::default()
+        });
+        assert_eq!(flows.map(|flow| belongs_in_snapshot(&flow, 2)), [true, false]);
+    }
+}
