@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use guideway_expose::{Error, LISTENER_NAMES, Naming};
 use guideway_resources::parts::{LABEL, NO_LOOPBACK};
-use guideway_resources::resource::{ExposedService, ExposedServiceSpec, Gateway};
+use guideway_resources::resource::{ExposedService, ExposedServiceSpec};
 use guideway_resources::validation::{Cause, CauseReason};
 use guideway_resources::{Kind, Object, ObjectKey};
 use guideway_state::State;
@@ -215,5 +215,5 @@ pub(crate) fn too_many_parts(count: usize) -> Status {
 
 /// Whether the API, or kubectl, writes this annotation of a service.
 pub(crate) fn is_own_annotation(name: &str) -> bool {
-    [LISTENER_NAMES, NO_LOOPBACK, Gateway::IPV4_ONLY, LAST_APPLIED].contains(&name)
+    [LISTENER_NAMES, NO_LOOPBACK, LAST_APPLIED].contains(&name)
 }

@@ -78,7 +78,9 @@ impl Planner<'_> {
             step.is_proposed = false;
             let meta = service.meta();
             let mut annotations = meta.annotations.keys();
-            if !meta.labels.is_empty() || annotations.any(|name| !services::is_own_annotation(name)) {
+            if !meta.labels.is_empty()
+                || annotations.any(|name| !services::is_own_annotation(name) && name != Gateway::IPV4_ONLY)
+            {
                 let warning =
                     "metadata: labels and annotations are not stored until you run `guideway cluster finalize`";
                 self.warnings.push(step.labelled(warning));
