@@ -89,7 +89,7 @@ fn of_new_services(cluster: &Cluster, [web_port, tls_port]: [u16; 2]) -> Vec<Mis
             "Secret default/reversed: its private key is not that of the first certificate",
         ),
         certificate("other.test", "is for new.test"),
-        certificate("locked", "a key with a passphrase cannot be used"),
+        certificate("locked", "has a key with a passphrase, which cannot be used"),
         new(
             free,
             login,
