@@ -40,13 +40,12 @@ pub(crate) fn moves_a_restart_and_an_upgrade_leave_one_true_line_for_each_sessio
             connection.assert_echoes(REQUEST_BYTES);
             connection.close().expect("an orderly close");
             count.fetch_add(1, Ordering::Relaxed);
-            clients.push((connection.client, count.load(Ordering::Relaxed)));
+            clients.push(connection.client);
         }
         clients
     };
     let wait_for_traffic = || {
         let goal = count.load(Ordering::Relaxed) + CONNECTIONS;
-        eprintln!("STEP {goal}");
         wait::until("further connections", || {
             (count.load(Ordering::Relaxed) >= goal)
                 .then_some(())
@@ -78,38 +77,29 @@ pub(crate) fn moves_a_restart_and_an_upgrade_leave_one_true_line_for_each_sessio
     let mut expected = BTreeMap::<String, usize>::new();
     clients
         .iter()
-        .for_each(|(client, _)| *expected.entry(client.to_string()).or_default() += 1);
-    wait::until_within(
-        std::time::Duration::from_secs(12),
-        "each connection has one line",
-        || {
-            let mut logged = BTreeMap::<String, usize>::new();
-            (lines().iter()).for_each(|line| {
-                *logged
-                    .entry(line["client"].as_str().unwrap_or_default().to_owned())
-                    .or_default() += 1
-            });
-            let wrong = Vec::from_iter(
-                expected
-                    .iter()
-                    .filter(|(client, count)| logged.get(*client) != Some(count)),
-            );
-            wrong.first().map_or(Ok(()), |(client, _)| {
-                Err(format!(
-                    "{:?} {} {} of {} differ, such as {client}: {:?}",
-                    Vec::from_iter(
-                        clients
-                            .iter()
-                            .filter(|(c, _)| wrong.iter().any(|(w, _)| **w == c.to_string()))
-                    ),
-                    get(site, "sessions"),
-                    wrong.len(),
-                    expected.len(),
-                    logged.get(*client)
-                ))
-            })
-        },
-    );
+        .for_each(|client| *expected.entry(client.to_string()).or_default() += 1);
+    wait::until("each connection has one line", || {
+        let mut logged = BTreeMap::<String, usize>::new();
+        (lines().iter()).for_each(|line| {
+            *logged
+                .entry(line["client"].as_str().unwrap_or_default().to_owned())
+                .or_default() += 1
+        });
+        let wrong = Vec::from_iter(
+            expected
+                .iter()
+                .filter(|(client, count)| logged.get(*client) != Some(count)),
+        );
+        wrong.first().map_or(Ok(()), |(client, _)| {
+            Err(format!(
+                "{} of {} differ, such as {client}: {:?}; still listed: {}",
+                wrong.len(),
+                expected.len(),
+                logged.get(*client),
+                get(site, "sessions")["items"]
+            ))
+        })
+    });
     let mut ids = Vec::new();
     for line in lines() {
         let end = json!([line["reason"], line["bytes_to_endpoint"], line["bytes_to_client"]]);
@@ -154,16 +144,12 @@ pub(crate) fn session_keeps_its_id_and_its_earlier_names(site: &mut Site) {
         let [name, id] =
             [&first["metadata"]["name"], &first["status"]["id"]].map(|text| text.as_str().expect("a string"));
         for key in [id, name] {
-            wait::until_within(
-                std::time::Duration::from_secs(12),
-                "another node has the session",
-                || {
-                    let session = get(site, &format!("sessions/{key}?rates=false"));
-                    (session["status"]["id"] == id && session["metadata"]["name"] != name)
-                        .then_some(())
-                        .ok_or_else(|| format!("{session} {first} {}", get(site, "sessions")))
-                },
-            );
+            wait::until("another node has the session", || {
+                let session = get(site, &format!("sessions/{key}?rates=false"));
+                (session["status"]["id"] == id && session["metadata"]["name"] != name)
+                    .then_some(())
+                    .ok_or_else(|| session.to_string())
+            });
         }
         connection.close().expect("an orderly close");
         assert_eq!(route.logged(site, connection.client, "client_fin")["id"], id);

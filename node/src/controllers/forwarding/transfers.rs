@@ -51,10 +51,13 @@ async fn awaited(consensus: &Consensus, data_path: &DataPath) -> Option<String> 
 pub(crate) async fn retire(data_path: &DataPath) {
     /// A peer that does not answer for this long counts as lost.
     const DEADLINE: Duration = Duration::from_secs(3);
-    data_path.block_on_forwarder(Forwarder::retire).await;
     let began = Instant::now();
-    while data_path.block_on_forwarder(Forwarder::has_retired).await == Some(false) && began.elapsed() < DEADLINE {
-        sleep(POLL_INTERVAL).await;
+    // The second round is for the packets that have come during the first, from hosts that had not heard of the move yet.
+    for _ in 0..2 {
+        data_path.block_on_forwarder(Forwarder::retire).await;
+        while data_path.block_on_forwarder(Forwarder::has_retired).await == Some(false) && began.elapsed() < DEADLINE {
+            sleep(POLL_INTERVAL).await;
+        }
     }
 }
 
