@@ -69,7 +69,11 @@ pub(crate) fn moves_a_restart_and_an_upgrade_leave_one_true_line_for_each_sessio
         is_done.store(true, Ordering::Relaxed);
         workers.map(|worker| worker.join().expect("no client fails")).concat()
     });
+    assert_logged_once(site, &route, &known, &clients);
+}
 
+/// `known` has the IDs of the route's earlier sessions.
+fn assert_logged_once(site: &Site, route: &Route, known: &[Value], clients: &[SocketAddr]) {
     let lines = || {
         let is_own = |line: &Value| line["local"] == json!(route.target(IPV4)) && !known.contains(&line["id"]);
         Vec::from_iter(site.access_log().into_iter().filter(is_own))
