@@ -238,7 +238,9 @@ function Fields({
         {field(
           "ports",
           "Port",
-          form.protocol === "TLS" ? "Required. One for TLS, and 80 for plain HTTP." : "Required. One, or several: 500, 4500.",
+          form.protocol === "TLS"
+            ? "Required. One for TLS, and 80 for plain HTTP."
+            : "Required. One, or several: 500, 4500.",
         )}
       </div>
       {form.protocol === "TLS" &&
