@@ -287,7 +287,7 @@ impl Handovers {
             let exported: Exported = (*flow_id, Arc::clone(&session.labels), session.id);
             if bytes.len() < MAX_EXPORT_BYTES {
                 bytes = postcard::to_extend(&exported, bytes).unwrap_or_default();
-                uids.push((*flow_id, session.labels.uid));
+                uids.extend(session.labels.uid.known().map(|uid| (*flow_id, uid)));
             }
         }
         if uids.is_empty() {
