@@ -4419,7 +4419,7 @@ export interface components {
              *     has, and the clients without one.
              */
             hostnames?: string[];
-            /** @description Those of a site's `ports` that are plain HTTP, where the `Host` of a connection's first request selects it. Default: 80. */
+            /** @description The site's plain HTTP ports, among its `ports`. The `Host` of a connection's first request selects the site. Default: 80. */
             httpPorts?: number[];
             /** @description Terminates TLS with a certificate that is ordered by ACME. */
             acme?: boolean;

@@ -55,7 +55,7 @@ pub struct ExposedServiceSpec {
     /// has, and the clients without one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hostnames: Vec<String>,
-    /// Those of a site's `ports` that are plain HTTP, where the `Host` of a connection's first request selects it. Default: 80.
+    /// The site's plain HTTP ports, among its `ports`. The `Host` of a connection's first request selects the site. Default: 80.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub http_ports: Option<Vec<u16>>,
     /// Terminates TLS with a certificate that is ordered by ACME.
