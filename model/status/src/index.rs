@@ -70,6 +70,8 @@ pub struct Index {
     pub gateways_of_class: Edges<String, Name>,
     /// ListenerSets by parent Gateway.
     pub sets_of_gateway: Edges<Name, Name>,
+    /// Gateways and ListenerSets by the ports of their listeners.
+    pub owners_of_port: Edges<u16, ObjectKey>,
     /// Routes by parent Gateway or ListenerSet.
     pub routes_of_parent: Edges<ObjectKey, ObjectKey>,
     /// Routes by referenced Service or Backend.

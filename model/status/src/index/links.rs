@@ -20,6 +20,7 @@ use super::{Index, Precedence};
 enum Edge {
     Class(String, Name),
     Set(Name, Name),
+    Port(u16, ObjectKey),
     Parent(ObjectKey, ObjectKey),
     Backend(ObjectKey, ObjectKey),
     Slice(Name, Name),
@@ -54,10 +55,16 @@ impl Index {
         }
     }
 
+    /// Adds the ports of a changed Gateway or ListenerSet ahead of [`Index::relink`], for the allocation of addresses.
+    pub fn link_ports(&mut self, object: &Object) {
+        port_edges(object).into_iter().for_each(|edge| self.link(edge));
+    }
+
     fn link(&mut self, edge: Edge) {
         match edge {
             Edge::Class(class, gateway) => self.gateways_of_class.insert(class, gateway),
             Edge::Set(gateway, set) => self.sets_of_gateway.insert(gateway, set),
+            Edge::Port(port, owner) => self.owners_of_port.insert(port, owner),
             Edge::Parent(parent, route) => self.routes_of_parent.insert(parent, route),
             Edge::Backend(backend, route) => self.routes_of_backend.insert(backend, route),
             Edge::Slice(service, slice) => self.slices_of_service.insert(service, slice),
@@ -80,6 +87,7 @@ impl Index {
         match edge {
             Edge::Class(class, gateway) => self.gateways_of_class.remove(class, gateway),
             Edge::Set(gateway, set) => self.sets_of_gateway.remove(gateway, set),
+            Edge::Port(port, owner) => self.owners_of_port.remove(port, owner),
             Edge::Parent(parent, route) => self.routes_of_parent.remove(parent, route),
             Edge::Backend(backend, route) => self.routes_of_backend.remove(backend, route),
             Edge::Slice(service, slice) => self.slices_of_service.remove(service, slice),
@@ -133,7 +141,7 @@ fn edges_of(object: &Object) -> Vec<Edge> {
     }
     let mut edges = match object.as_policy() {
         Some(policy) => target_edges(&policy, object),
-        None => Vec::new(),
+        None => port_edges(object),
     };
     match object {
         Object::EndpointSlice(slice) => {
@@ -220,6 +228,15 @@ fn writer_edges(backend: &Backend, key: &ObjectKey) -> impl Iterator<Item = Edge
     let is_single_writer = backend.spec.single_writer.is_some();
     (is_single_writer.then(|| Edge::SingleWriter(key.clone())).into_iter())
         .chain(due.map(|due| Edge::WriterDue(due, key.clone())))
+}
+
+fn port_edges(object: &Object) -> Vec<Edge> {
+    let listeners = match object {
+        Object::Gateway(gateway) => &gateway.spec.listeners,
+        Object::ListenerSet(set) => &set.spec.listeners,
+        _ => return Vec::new(),
+    };
+    Vec::from_iter(listeners.iter().map(|listener| Edge::Port(listener.port, object.key())))
 }
 
 fn drain_edges(drain: &Drain) -> Vec<Edge> {

@@ -1,5 +1,6 @@
 //! Allocates and releases addresses after a command, before the rest of the state is derived from them.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -34,8 +35,11 @@ impl State {
             users.extend(self.index.allocations.waiting.iter().cloned());
         }
         let mut users: Vec<ObjectKey> = users.into_iter().collect();
-        users.sort_by_cached_key(|user| self.get(user).map(Precedence::of_object));
-        users.sort_by_cached_key(|user| self.reclaimable(user).next().is_none());
+        // The users that can get an earlier address back come first, and then the oldest.
+        users.sort_by_cached_key(|user| {
+            let can_reclaim = self.reclaimable(user).next().is_some();
+            (Reverse(can_reclaim), self.get(user).map(Precedence::of_object))
+        });
         // Allocate requested addresses first, so that automatic assignment cannot take them.
         for exact in [true, false] {
             for user in &users {
@@ -64,8 +68,12 @@ impl State {
                 events.floating.extend(self.index.allocations.all.iter());
                 events.locality.extend(self.index.allocations.all.iter());
             }
-            // A port may have become free on an address that a waiting Gateway can share.
-            retry |= self.level >= level::SHARED_ADDRESSES && matches!(key.kind, Kind::Gateway | Kind::ListenerSet);
+            if matches!(key.kind, Kind::Gateway | Kind::ListenerSet) {
+                retry |= self.may_help_waiting(&key, before.as_ref());
+                if let Some(object) = self.objects.get(&key) {
+                    self.index.link_ports(object);
+                }
+            }
             match key.kind {
                 Kind::Gateway | Kind::Service => {
                     self.decide_auto_assignment(&key, before.as_ref());
@@ -89,6 +97,16 @@ impl State {
             users.extend(self.possible_users());
         }
         (users, retry)
+    }
+
+    /// Whether the write of a Gateway or ListenerSet may let a waiting Gateway share an address. A new Gateway frees no port, and only
+    /// other sites join it.
+    fn may_help_waiting(&self, owner: &ObjectKey, before: Option<&Object>) -> bool {
+        if self.level < level::SHARED_SITES || owner.kind != Kind::Gateway || before.is_some() {
+            return self.level >= level::SHARED_ADDRESSES;
+        }
+        let mut waiting = self.index.allocations.waiting.iter();
+        self.is_site(owner) && waiting.any(|user| self.is_site(user))
     }
 
     /// Whether a changed object is or was the Drain of a node. Older levels treat every Drain as one.

@@ -181,16 +181,19 @@ impl State {
             }
         });
         let of_family = ranges().filter(|range| family_of(range.first()) == family);
-        let mut free = of_family.flat_map(|range| range.addresses()).filter(|address| {
-            !self.index.allocations.all.contains(address) && self.node_with_address(|own| own == *address).is_none()
+        let unallocated = of_family.flat_map(|range| {
+            let mut allocated = self.index.allocations.all.range(range.first()..).peekable();
+            (range.addresses()).filter(move |address| allocated.next_if_eq(&address).is_none())
         });
+        let mut free = unallocated.filter(|address| self.node_with_address(|own| own == *address).is_none());
         let shared = || {
+            let ports = self.wanted_ports(user)?;
             let mut used = self.index.allocations.all.iter().copied().filter(|address| {
                 family_of(*address) == family
                     && !held.contains(address)
                     && ranges().any(|range| range.contains(*address))
             });
-            used.find(|address| self.check_exact(user, *address).is_ok() && self.has_free_ports(user, *address))
+            used.find(|address| ports.are_free_on(*address) && self.check_exact(user, *address).is_ok())
         };
         free.next().or_else(shared).ok_or_else(|| {
             let names: Vec<String> = pools.iter().map(|pool| format!("{:?}", pool.metadata.name)).collect();

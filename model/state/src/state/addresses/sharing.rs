@@ -1,5 +1,6 @@
 //! Lets a Gateway share an address with others that use different ports, and gives a restored Gateway its address back.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
@@ -34,27 +35,74 @@ impl PortUse<'_> {
     }
 }
 
-impl State {
-    /// Whether a Gateway's ports are free on an allocated address. Services share only by their own key.
-    pub(super) fn has_free_ports(&self, gateway: &ObjectKey, address: IpAddr) -> bool {
-        let is_allowed = self.level >= level::SHARED_ADDRESSES && gateway.kind == Kind::Gateway;
-        let Some(floating) = self.floating_address(address).filter(|_| is_allowed) else {
+/// The ports that a Gateway needs on an address.
+pub(super) struct WantedPorts<'a> {
+    state: &'a State,
+    uses: Vec<PortUse<'a>>,
+    is_site: bool,
+    /// The namespaces and names of the Gateways that may use one of these ports. An address can have thousands of others.
+    rivals: BTreeSet<(&'a str, &'a str)>,
+}
+
+impl WantedPorts<'_> {
+    /// Whether they are free on an allocated address.
+    pub(super) fn are_free_on(&self, address: IpAddr) -> bool {
+        let state = self.state;
+        let Some(floating) = state.floating_address(address) else {
             return false;
         };
-        let (wanted, is_site) = (self.port_uses(gateway), self.is_site(gateway));
         floating.status.users.iter().all(|user| {
             let taken = match user.kind {
+                AddressUserKind::Gateway if !self.rivals.contains(&(&user.namespace, &user.name)) => return true,
                 // Sites share their ports. If two cannot, the write is refused, which is better than another address.
-                AddressUserKind::Gateway if is_site && self.is_site(&user.key()) => return true,
-                AddressUserKind::Gateway => self.port_uses(&user.key()),
-                AddressUserKind::Api => self.api_port_uses(),
+                AddressUserKind::Gateway if self.is_site && state.is_site(&user.key()) => return true,
+                AddressUserKind::Gateway => state.port_uses(&user.key()),
+                AddressUserKind::Api => state.api_port_uses(),
                 _ => return false,
             };
-            !taken.iter().any(|taken| wanted.iter().any(|own| own.excludes(taken)))
+            !taken
+                .iter()
+                .any(|taken| self.uses.iter().any(|own| own.excludes(taken)))
+        })
+    }
+}
+
+impl State {
+    /// Whether a Gateway's ports are free on an allocated address.
+    pub(super) fn has_free_ports(&self, gateway: &ObjectKey, address: IpAddr) -> bool {
+        self.wanted_ports(gateway)
+            .is_some_and(|ports| ports.are_free_on(address))
+    }
+
+    /// `None` for a user that does not share by port. Services share only by their own key.
+    pub(super) fn wanted_ports(&self, gateway: &ObjectKey) -> Option<WantedPorts<'_>> {
+        if self.level < level::SHARED_ADDRESSES || gateway.kind != Kind::Gateway {
+            return None;
+        }
+        let uses = self.port_uses(gateway);
+        let on_same_ports = uses.iter().flat_map(|own| {
+            let owners = self.index.owners_of_port.from(*own.ports.start());
+            owners
+                .take_while(|(port, _)| own.ports.contains(port))
+                .map(|(_, owner)| owner)
+        });
+        let with_ranges = self.index.port_ranges.verdicts.keys().map(|point| &point.owner);
+        let gateway_of = |owner: &'_ ObjectKey| match self.get(owner)? {
+            Object::ListenerSet(set) => {
+                let parent = &set.spec.parent_ref;
+                Some((parent.namespace_or(&set.metadata.namespace), parent.name.as_str()))
+            }
+            gateway => Some((gateway.meta().namespace.as_str(), gateway.meta().name.as_str())),
+        };
+        Some(WantedPorts {
+            state: self,
+            is_site: self.is_site(gateway),
+            rivals: on_same_ports.chain(with_ranges).filter_map(gateway_of).collect(),
+            uses,
         })
     }
 
-    /// Those of a Gateway and its ListenerSets. They come from the objects, because the index follows the allocation.
+    /// The port uses of a Gateway and its ListenerSets. They come from the objects, because the index follows the allocation.
     fn port_uses(&self, gateway: &ObjectKey) -> Vec<PortUse<'_>> {
         let sets = self.index.sets_of_gateway.iter_of(&Name::of_key(gateway));
         let keys = sets.map(|set| set.key(Kind::ListenerSet)).chain([gateway.clone()]);
