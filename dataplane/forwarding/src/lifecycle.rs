@@ -100,6 +100,8 @@ pub(crate) struct Life {
     has_news: bool,
     /// Whether this node has passed it on after the loss of its carrier.
     is_relayed: bool,
+    /// Whether a peer has counted replies that this node has not.
+    has_replies_elsewhere: bool,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Command, End, Listing, Peers, Phase, Role, Step, tenths};
 use crate::abi::{Code, FROM_CLIENT, FROM_ENDPOINT, flag, mode};
-use crate::lifetime;
+use crate::lifetime::{self, SECOND};
 use crate::session::Reason;
 
 impl<P: Peers> Step<'_, P> {
@@ -103,6 +103,16 @@ impl<P: Peers> Step<'_, P> {
         }
     }
 
+    /// Whether a connection is aborted while a peer's report of this side's FIN may still be on its way. That takes a recent packet,
+    /// and a sign that the connection was closing or that this side has changed nodes.
+    fn may_await_fin(&self, side: usize) -> bool {
+        let flow = &*self.flow;
+        let is_recent = flow.has(flag::SEEN[side]) && self.now < flow.seen + SECOND;
+        let has_changed_nodes = side == FROM_ENDPOINT && self.life.has_replies_elsewhere;
+        let has_sign = flow.has(flag::FIN[1 - side]) || has_changed_nodes;
+        flow.has(flag::ABORTED) && is_recent && has_sign && self.peers.is_shared(flow)
+    }
+
     fn log(&mut self, reason: Reason) {
         let (reason, last_known) = self
             .explain_reset(reason)
@@ -115,8 +125,10 @@ impl<P: Peers> Step<'_, P> {
         // After a FIN that only a lost node has seen, the next segment's number adds one to the count.
         let may_lack_fin =
             flow.is_tcp() && (last_known.is_some() && reason == Reason::EndNotSeen || self.lacks_reports());
-        let bytes = [FROM_CLIENT, FROM_ENDPOINT]
-            .map(|side| flow.bytes[side].saturating_sub((may_lack_fin && !flow.has(flag::FIN[side])).into()));
+        let bytes = [FROM_CLIENT, FROM_ENDPOINT].map(|side| {
+            let may_lack_fin = may_lack_fin || self.may_await_fin(side);
+            flow.bytes[side].saturating_sub((may_lack_fin && !flow.has(flag::FIN[side])).into())
+        });
         let until = |end: i64| Duration::from_nanos(u64::try_from(end - flow.created).unwrap_or(0));
         self.commands.push(Command::Log(End {
             reason,

@@ -2,7 +2,7 @@
 
 use super::visit::YOUNG;
 use super::{Command, Log, Peers, Role, Step, counts, tenths};
-use crate::abi::{Code, FROM_CLIENT, Flow, flag};
+use crate::abi::{Code, FROM_CLIENT, FROM_ENDPOINT, Flow, flag};
 use crate::lifetime::{self, SECOND};
 
 /// The flags that mean the same on every node, and are never cleared.
@@ -82,6 +82,7 @@ impl<P: Peers> Step<'_, P> {
         // The other node has counted these in its metrics.
         let gained = counts::merge(self.flow, remote);
         self.life.accounted = [0, 1].map(|side| self.life.accounted[side] + gained[side]);
+        self.life.has_replies_elsewhere |= gained[FROM_ENDPOINT] > 0;
         self.flow.flags |= remote.flags & SHARED | flag::CHANGED;
         if remote.seen <= own.seen {
             self.ignore_earlier_packets(own.packets);

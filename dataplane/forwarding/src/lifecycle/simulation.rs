@@ -85,10 +85,10 @@ fn faults_lose_no_known_session_and_leave_none_behind() {
 
 #[test]
 fn seeds_that_have_found_a_fault_hold() {
-    for seed in [1000, 1005, 1011, 1015, 1023, 1024] {
+    for seed in [1000, 1005, 1011, 1015, 1023, 1024, 7148] {
         assert_holds(&setup(seed, &PLANNED));
     }
-    for seed in [1002, 1010, 1015, 1025, 1043, 1045, 1062, 1076, 1094, 1385, 7057] {
+    for seed in [1002, 1010, 1015, 1025, 1043, 1045, 1062, 1076, 1094, 1385, 7057, 7148] {
         assert_holds(&setup(seed, &[PLANNED, FAULTS].concat()));
     }
 }
