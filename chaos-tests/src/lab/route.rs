@@ -352,7 +352,7 @@ impl Route {
     pub fn reported(&self, client: SocketAddr) -> SocketAddr {
         match self.preamble {
             Preamble::ProxyHeader => SocketAddr::new(ORIGINAL_CLIENT.parse().expect("an address"), client.port()),
-            Preamble::None | Preamble::ClientHello => client,
+            Preamble::None | Preamble::ClientHello | Preamble::HttpRequest => client,
         }
     }
 

@@ -12,7 +12,9 @@ pub const TLS_NAME: &str = "site.test";
 /// The client that [`Preamble::ProxyHeader`] names.
 pub const ORIGINAL_CLIENT: &str = "203.0.113.7";
 
-/// The ClientHello or PROXY header that a route's clients send and its servers skip. The rest of the connection is plain.
+const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: site.test\r\n\r\n";
+
+/// The ClientHello, request or PROXY header that a route's clients send and its servers skip. The rest of the connection is plain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Preamble {
     /// Nothing.
@@ -21,6 +23,8 @@ pub enum Preamble {
     ClientHello,
     /// A PROXY header of version 1, which reaches the server as version 2.
     ProxyHeader,
+    /// The head of a request for [`TLS_NAME`], on a site's plain HTTP port.
+    HttpRequest,
 }
 
 impl Preamble {
@@ -32,6 +36,7 @@ impl Preamble {
         match self {
             Preamble::None => Vec::new(),
             Preamble::ClientHello => client_hello(),
+            Preamble::HttpRequest => REQUEST.to_vec(),
             Preamble::ProxyHeader => {
                 format!("PROXY TCP4 {ORIGINAL_CLIENT} 192.0.2.1 {} 1\r\n", client.port()).into_bytes()
             }
@@ -42,7 +47,7 @@ impl Preamble {
     pub fn response(self) -> &'static [u8] {
         match self {
             Preamble::ClientHello => &[0x16, 3, 3, 0, 1, 2],
-            Preamble::None | Preamble::ProxyHeader => &[],
+            Preamble::None | Preamble::ProxyHeader | Preamble::HttpRequest => &[],
         }
     }
 
@@ -51,6 +56,7 @@ impl Preamble {
         // Both headers end with the length of the rest.
         let mut header = match self {
             Preamble::None => return Ok(()),
+            Preamble::HttpRequest => return stream.read_exact(&mut [0; REQUEST.len()]),
             Preamble::ClientHello => vec![0; 5],
             Preamble::ProxyHeader => vec![0; 16],
         };

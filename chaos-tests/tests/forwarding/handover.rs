@@ -15,8 +15,10 @@ use guideway_chaos_tests::lab::load::Load;
 use guideway_chaos_tests::lab::route::{Mode, Route};
 use guideway_chaos_tests::lab::site::{ENDPOINTS, FAMILIES, IPV4, Site, VICTIM};
 use guideway_chaos_tests::scenario::Fault;
+use guideway_chaos_tests::wait;
 use guideway_chaos_tests::workload::clients;
-use guideway_chaos_tests::workload::preamble::Preamble;
+use guideway_chaos_tests::workload::preamble::{Preamble, TLS_NAME};
+use serde_json::Value;
 
 use self::applications::Applications;
 use crate::forwarding::survival::is_soak;
@@ -107,4 +109,30 @@ pub(crate) fn without_handover_a_power_cut_loses_connections(site: &mut Site, fa
         let echo = clients::echo(&mut connection.stream, 0, 64);
         assert!(echo.is_err(), "{connection:?}");
     }
+}
+
+/// A site's plain HTTP is routed by its first `Host`, and then survives its node as a TLS connection does.
+pub(crate) fn port_80_of_a_site_is_handed_over(site: &mut Site) {
+    let mut route = Route::without_servers(site, "TCP", Mode::Nat);
+    (route.port, route.preamble) = (80, Preamble::HttpRequest);
+    let route = route.with_servers(site);
+    let (address, server) = (site.addresses[IPV4], site.lab.v4(ENDPOINTS[0]));
+    let expose = format!("expose blog --port 80 --sni {TLS_NAME} --address {address} --to {server}");
+    site.lab.guideway(1, &expose).expect("the site is served");
+    site.lab.settled(address);
+    site.lab.move_to(address, VICTIM);
+    route.wait_for_all(IPV4, "NAT", |greeting| Mode::of(greeting.peer.ip()) == Mode::Nat);
+    let mut connection = route.connect(IPV4);
+    wait::until("the handover", || {
+        let list = format!("sessions list -o json --filter client={}", connection.client);
+        let sessions: Value = serde_json::from_str(&site.lab.guideway(1, &list)?).expect("JSON");
+        let spec = &sessions["items"][0]["spec"];
+        (spec["forwarding"] == "NAT")
+            .then_some(())
+            .ok_or_else(|| spec.to_string())
+    });
+    connection.assert_echoes(5000);
+    site.lab.cut_power(VICTIM);
+    site.lab.sole_owner(address, &site.lab.running());
+    connection.assert_echoes(40_000);
 }

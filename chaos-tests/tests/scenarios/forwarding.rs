@@ -53,6 +53,7 @@ fn mode_auto() {
         ],
     )
     .run(forwarding::affinity::auto_keeps_affinity_through_changes_of_mode)
+    .run(forwarding::handover::port_80_of_a_site_is_handed_over)
     .run(forwarding::handover::conditions::peers_may_differ_in_their_options)
     .run(forwarding::handover::conditions::streams_meet_loss_a_zero_window_a_half_close_a_reset_and_an_upgrade)
     .run(forwarding::client_address::bad_combinations_are_named)
