@@ -39,6 +39,7 @@ fn two_nodes_and_a_witness() {
     Scenario::on(Site::start_with(Topology::Layer2, &Setup::Hardware, &layout))
         .run(crate::observability::problems::node_behind_a_blocked_peer_port_is_not_called_lost)
         .run(outages::leader_serves_while_the_nodes_are_cut_apart)
+        .run(outages::clients_return_from_a_node_that_claimed_the_address_and_gave_it_up)
         .run(outages::node_that_reaches_no_endpoint_does_not_veto_a_failover)
         .run(outages::full_disk_moves_the_address)
         .finish();

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use guideway_chaos_tests::lab::route::Route;
 use guideway_chaos_tests::lab::site::{IPV4, Site};
-use guideway_chaos_tests::lab::{bgp, name};
+use guideway_chaos_tests::lab::{OUTSIDE, bgp, name};
 use guideway_chaos_tests::manifest;
 use guideway_chaos_tests::wait::{self, StopOnDrop};
 use serde_json::json;
@@ -78,19 +78,53 @@ pub(crate) fn full_disk_moves_the_address(site: &mut Site) {
     });
 }
 
+/// Stops the frames between the two nodes on these interfaces and switch ports, all at once.
+fn cut_apart(site: &Site, links: &[(&str, &str)]) {
+    let directions = links.iter().flat_map(|link| [(link, (1, 2)), (link, (2, 1))]);
+    let rules = Vec::from_iter(directions.map(|((interface, port), (from, to))| {
+        format!(
+            "add chain netdev faults {port}{to} {{ type filter hook egress device {port}{to} priority 0; }}; \
+             add rule netdev faults {port}{to} ether saddr {} drop",
+            mac_address(site, from, interface)
+        )
+    }));
+    let script = format!("nft 'add table netdev faults; {}'", rules.join("; "));
+    site.lab.boxes().on_switch(&script);
+}
+
+fn mac_address(site: &Site, node: u8, interface: &str) -> String {
+    let text = site.lab.must(node, &format!("cat /sys/class/net/{interface}/address"));
+    text.trim().to_owned()
+}
+
+/// The follower takes the leader's address too, and gives it up once it has no leader. The clients send nothing meanwhile, so only an
+/// announcement can correct their ARP entry.
+pub(crate) fn clients_return_from_a_node_that_claimed_the_address_and_gave_it_up(site: &mut Site) {
+    let (routes, address) = (routes(site), site.addresses[IPV4]);
+    let (leader, follower) = load_follower(site);
+    site.lab.move_to(address, leader);
+    wait_until_served_without(site, &routes, follower, FIRST);
+    cut_apart(site, &[("eth1", "second"), ("eth0", "port")]);
+    wait::until_equal("the follower's claim", &true, || {
+        site.lab.holders(address).contains(&follower)
+    });
+    wait::until_equal("the holders", &vec![leader], || site.lab.holders(address));
+    let owner = mac_address(site, leader, "eth0");
+    wait::until("the clients' ARP entry", || {
+        let entry = site.lab.must(OUTSIDE, &format!("ip neighbour show {address}"));
+        entry.contains(&owner).then_some(()).ok_or(entry)
+    });
+    wait_until_served_without(site, &routes, follower, FIRST);
+    site.lab.pass_frames();
+    site.lab.wait_for_voters();
+}
+
 /// Cuts the peer network between the two nodes, and then the data network as well, as isolated switch ports do.
 pub(crate) fn leader_serves_while_the_nodes_are_cut_apart(site: &mut Site) {
     let routes = routes(site);
     for links in [&[("eth1", "second")][..], &[("eth1", "second"), ("eth0", "port")]] {
         let (leader, follower) = load_follower(site);
-        for ((interface, port), (from, to)) in links.iter().flat_map(|link| [(link, (1, 2)), (link, (2, 1))]) {
-            let source = site.lab.must(from, &format!("cat /sys/class/net/{interface}/address"));
-            site.lab.boxes().on_switch(&format!(
-                "nft 'add table netdev faults; add chain netdev faults {port}{to} {{ type filter hook egress device {port}{to} \
-                 priority 0; }}; add rule netdev faults {port}{to} ether saddr {} drop'",
-                source.trim()
-            ));
-        }
+        cut_apart(site, links);
         wait_until_served_without(site, &routes, follower, FIRST);
         wait_until_unready(site, follower);
         assert!(site.lab.guideway(leader, "status --check").is_err());
