@@ -81,12 +81,20 @@ impl Members {
     pub(super) async fn fetch(server: &Server) -> Members {
         let (mut nodes, staleness) = (server.cluster.nodes().await, server.cluster.staleness());
         nodes.sort_by(|one, other| one.record.facts.name.cmp(&other.record.facts.name));
-        if let Some(staleness) = &staleness {
-            for node in &mut nodes {
+        for node in &mut nodes {
+            if let Some(staleness) = &staleness {
+                let was_live = node.record.live;
                 node.record.live = node.figures.is_some() || staleness.heard.contains(&node.id);
+                if was_live || node.record.live {
+                    node.record.since = staleness.since;
+                }
                 if node.role == Role::Leader {
                     node.role = Role::Follower;
                 }
+            }
+            // A node that is lost without a quorum is marked down only once there is one again.
+            if let Some(last_answer) = node.last_answer.filter(|_| !node.record.live) {
+                node.record.since = node.record.since.min(last_answer);
             }
         }
         let silent = nodes.iter().filter(|node| node.figures.is_none());
@@ -104,7 +112,7 @@ impl Members {
         let problem = self.silent.get(&node.id).cloned();
         status.host_problems.extend(problem.map(host_problem));
         if let Some(staleness) = &self.staleness {
-            status.conditions = vec![ready_without_leader(node, staleness)];
+            status.conditions = vec![ready_without_leader(node)];
             status.staleness = (node.id == staleness.node).then(|| NodeStaleness {
                 since: Timestamp::from(staleness.since),
                 reachable_voters: staleness.reachable,
@@ -219,7 +227,7 @@ fn ready(node: &NodeView) -> NodeCondition {
     }
 }
 
-fn ready_without_leader(node: &NodeView, staleness: &Staleness) -> NodeCondition {
+fn ready_without_leader(node: &NodeView) -> NodeCondition {
     NodeCondition {
         kind: "Ready".into(),
         status: "Unknown".into(),
@@ -228,6 +236,6 @@ fn ready_without_leader(node: &NodeView, staleness: &Staleness) -> NodeCondition
             true => "the node is running, but the node that served the request has no leader".into(),
             false => "the node that served the request has no leader, and does not hear from this node".into(),
         },
-        last_transition_time: Timestamp::from(staleness.since),
+        last_transition_time: Timestamp::from(node.record.since),
     }
 }

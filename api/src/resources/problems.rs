@@ -75,6 +75,10 @@ fn add_those_of_nodes(all: &mut Vec<Entry>, members: &Members) {
     all.retain(|entry| {
         entry.reason != "NodeLost" || (members.staleness.is_none() && out_of_raft().all(|own| own.name != entry.name))
     });
+    for entry in all.iter_mut().filter(|entry| entry.reason == "NodeLost") {
+        let node = members.nodes.iter().find(|node| node.record.facts.name == entry.name);
+        entry.since = node.map(|node| node.record.since.into()).or(entry.since);
+    }
     let mut first = Vec::new();
     if let Some(staleness) = &members.staleness {
         first.push(without_leader(staleness, out_of_raft().next().is_some()));
@@ -82,14 +86,14 @@ fn add_those_of_nodes(all: &mut Vec<Entry>, members: &Members) {
             .nodes
             .iter()
             .filter(|node| !node.record.live)
-            .map(|node| &node.record.facts);
+            .map(|node| (&node.record.facts, node.record.since));
         first.extend(
             silent
-                .filter(|node| out_of_raft().all(|own| own.name != node.name))
-                .map(|node| {
+                .filter(|(node, _)| out_of_raft().all(|own| own.name != node.name))
+                .map(|(node, since)| {
                     let remedy = format!("start it, or check that this node reaches {}", node.peer_address);
                     let explanation = Explanation::new("it does not answer", remedy);
-                    Entry::of_node(&node.name, "NodeLost", explanation, Some(staleness.since.into()))
+                    Entry::of_node(&node.name, "NodeLost", explanation, Some(since.into()))
                 }),
         );
     }

@@ -226,6 +226,7 @@ impl Cluster for MemoryCluster {
                 id,
                 record: Clone::clone(record),
                 role: Role::Leader,
+                last_answer: None,
                 figures: Some(NodeStats {
                     host_problems_since: Vec::new(),
                     term: 1,

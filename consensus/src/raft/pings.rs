@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use guideway_plan::NodeId;
+use guideway_resources::meta::UnixMillis;
 
 /// How long pings must pass in only one direction. A member that starts or dies does that for a shorter time.
 const ONE_WAY: Duration = Duration::from_secs(4);
@@ -15,6 +16,8 @@ pub(crate) struct Pings {
     received: BTreeMap<NodeId, (Instant, Instant)>,
     /// Since when members have answered, while none has pinged.
     answered_since: Option<Instant>,
+    /// When each member last answered. Without a quorum, the replicated state does not record when it stopped.
+    answered: BTreeMap<NodeId, UnixMillis>,
 }
 
 impl Pings {
@@ -29,6 +32,14 @@ impl Pings {
     /// Notes whether any member answers.
     pub(crate) fn set_answered(&mut self, is_answered: bool, now: Instant) {
         self.answered_since = is_answered.then(|| self.answered_since.unwrap_or(now));
+    }
+
+    pub(crate) fn note_answer(&mut self, node: NodeId, now: UnixMillis) {
+        self.answered.insert(node, now);
+    }
+
+    pub(crate) fn last_answer(&self, node: NodeId) -> Option<UnixMillis> {
+        self.answered.get(&node).copied()
     }
 
     /// Whether a member runs and reaches this node, which cannot reach it.

@@ -101,6 +101,7 @@ pub(crate) async fn nodes(context: &Context) -> Vec<NodeView> {
                 record,
                 role,
                 figures: stats_of(context, id).await,
+                last_answer: context.timeouts.pings().last_answer(id),
             }
         }
     });

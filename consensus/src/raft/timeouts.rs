@@ -149,6 +149,9 @@ impl Timeouts {
             _ => self.expired().remove(&node),
         };
         let pong = result.and_then(Result::ok);
+        if pong.is_some() {
+            self.pings().note_answer(node, crate::runtime::clock::now());
+        }
         let mut peers = self.peers();
         let before = peers.remove(&node);
         if let Some(pong) = pong {

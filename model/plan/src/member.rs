@@ -64,6 +64,8 @@ pub struct NodeView {
     pub role: Role,
     /// Its statistics; `None` if the request timed out.
     pub figures: Option<NodeStats>,
+    /// When it last answered a ping of the queried node.
+    pub last_answer: Option<UnixMillis>,
 }
 
 /// JSON has no maps with structured keys, so such a map is a list of pairs, in the map's order.
