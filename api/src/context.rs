@@ -3,7 +3,6 @@
 pub(crate) mod oidc_providers;
 pub(crate) mod pollers;
 pub(crate) mod queues;
-pub(crate) mod session_cache;
 
 use std::sync::Arc;
 
@@ -16,7 +15,6 @@ use crate::audit::AuditLog;
 use crate::context::oidc_providers::OidcProviders;
 use crate::context::pollers::Pollers;
 use crate::context::queues::Queues;
-use crate::context::session_cache::SessionCache;
 use crate::http::errors::read_failed;
 use crate::http::limits::{Exhausted, FairGuard, FairQueue, FairShare, KeyedPermit, KeyedSemaphore, Limits, Permit};
 use crate::http::login_throttle::LoginThrottle;
@@ -37,8 +35,6 @@ pub(crate) struct Server {
     /// The signing key of dashboard cookies.
     pub(crate) cookie_key: CookieKey,
     pub(crate) oidc_providers: OidcProviders,
-    /// The cached snapshot of all nodes' sessions, for session groups.
-    pub(crate) session_cache: SessionCache,
     /// Pollers of the computed resources that are being watched.
     pub(crate) pollers: Pollers,
     /// Text of `/metrics`.
@@ -70,7 +66,6 @@ impl Server {
             login_throttle: LoginThrottle::new(options.limits.failed_sign_ins, options.limits.failed_sign_in_memory),
             cookie_key: options.cookie_key,
             oidc_providers: OidcProviders::new(),
-            session_cache: SessionCache::default(),
             pollers: Pollers::new(),
             metrics: options.metrics,
             write_locks: KeyedSemaphore::default(),

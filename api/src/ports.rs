@@ -32,7 +32,7 @@ pub use self::diagnostics::{DiagnosticFiles, NodeDiagnostics};
 pub use self::probes::{FoundProbes, ProbeAge, Probes};
 pub use self::rollouts::{FoundRollout, RolloutQuery, RouteObservation};
 pub use self::sessions::{
-    ClosedSessions, FoundEvents, FoundSessions, NodeSilent, SessionImpact, Sessions, TriedChange,
+    ClosedSessions, FoundEvents, FoundGroups, FoundSessions, NodeSilent, SessionImpact, Sessions, TriedChange,
 };
 pub use self::staleness::Staleness;
 pub use self::traces::TraceResponse;

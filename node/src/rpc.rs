@@ -26,7 +26,8 @@ use guideway_duties::eligibility::{Offer, QUERY_INTERVAL, Query};
 use guideway_duties::rebalance::{Closes, NodeCount};
 use guideway_plan::health::{CheckTarget, Met};
 use guideway_plan::session::{
-    LocalSessionId, Sampling, SessionDetail, SessionEventQuery, SessionEvents, SessionPage, SessionQuery,
+    GroupPage, GroupQuery, LocalSessionId, Sampling, SessionDetail, SessionEventQuery, SessionEvents, SessionPage,
+    SessionQuery,
 };
 use guideway_plan::trace::TraceQuery;
 use guideway_plan::traffic::{ClosedQuery, ClosedSession, Stats, StatsQuery};
@@ -51,6 +52,8 @@ pub(crate) enum RpcRequest {
     Sessions(SessionQuery),
     /// The same by age or idle time.
     TimedSessions(SessionQuery),
+    /// The first groups of its sessions. Needs cluster level 12.
+    SessionGroups(GroupQuery),
     /// Session open and close events.
     SessionEvents(SessionEventQuery),
     /// The details of one session.
@@ -123,6 +126,7 @@ pub(crate) enum RpcRequest {
 pub(crate) enum RpcResponse {
     Sessions(SessionPage),
     TimedSessions(timed_pages::TimedPage),
+    SessionGroups(GroupPage),
     /// Sessions that have opened and closed.
     SessionEvents(SessionEvents),
     /// One session; `None` if it has ended.

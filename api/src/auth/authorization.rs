@@ -280,4 +280,5 @@ fn forbidden(resource: &Resource, name: &str, caller: &Caller, attributes: &Attr
         caller.user.name
     ))
     .about(resource.group, resource.plural, name)
+    .for_lack_of_role()
 }

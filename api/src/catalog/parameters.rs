@@ -20,7 +20,7 @@ pub(crate) fn of(resource: &Resource, verb: Verb) -> impl Iterator<Item = &'stat
     let selects = matches!(verb, Verb::List | Verb::DeleteCollection);
     let own: &[&[Parameter]] = match resource.source {
         Source::Computed(Computed::Session) if verb == Verb::DeleteCollection => &[SESSION, SESSION_ORDER, CONTINUE],
-        Source::Computed(Computed::Session) if selects => &[SESSION, SESSION_ORDER],
+        Source::Computed(Computed::Session) if selects => &[SESSION, SESSION_ORDER, SKIP],
         Source::Computed(Computed::Revision) if verb == Verb::Get => &[REVISION],
         Source::Computed(Computed::SessionGroup) if selects => &[SESSION, SESSION_GROUPS],
         Source::Computed(Computed::ClosedSession) if selects => &[PERIOD],
@@ -107,6 +107,12 @@ const SESSION_ORDER: &[Parameter] = &[(
     "Sort key: name, age, idle, bytes, rate, client or endpoint. Prefix it with - for descending order.",
 )];
 
+const SKIP: &[Parameter] = &[(
+    "skip",
+    INTEGER,
+    "Begin the list after this many sessions of its order; at most 1000000.",
+)];
+
 const SESSION_GROUPS: &[Parameter] = &[
     (
         "groupBy",
@@ -117,6 +123,11 @@ const SESSION_GROUPS: &[Parameter] = &[
         "rankBy",
         STRING,
         "Which groups come first: those with the most throughput, the default, or sessions.",
+    ),
+    (
+        "acrossNamespaces",
+        BOOLEAN,
+        "Sum the sessions of all namespaces in one group, which then has no namespace.",
     ),
 ];
 

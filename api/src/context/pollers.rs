@@ -53,6 +53,8 @@ pub(crate) struct Poll {
     pub(crate) objects: BTreeMap<(String, String), Value>,
     /// Warnings about incomplete results.
     pub(crate) warnings: Vec<String>,
+    /// How long it took.
+    pub(crate) took: Duration,
 }
 
 impl Pollers {
@@ -96,12 +98,14 @@ impl Pollers {
     }
 }
 
-/// A resource's poll period, in intervals. Events are polled less often, because there can be thousands and few are
-/// new.
-pub(crate) fn intervals(source: Computed) -> u32 {
+/// A resource's poll period, given the usual `interval` and the time that a poll takes.
+pub(crate) fn period(source: Computed, interval: Duration, cost: Duration) -> Duration {
     match source {
-        Computed::Event => 2,
-        _ => 1,
+        // There can be thousands, and few are new.
+        Computed::Event => 2 * interval,
+        // A ranking must follow a change quickly, but each poll makes the nodes scan all their sessions.
+        Computed::SessionGroup => (5 * cost).clamp(interval / 2, 5 * interval),
+        _ => interval,
     }
 }
 

@@ -1,5 +1,7 @@
 //! Names of nodes and routes, for responses and warnings.
 
+use std::collections::BTreeSet;
+
 use guideway_plan::NodeId;
 use guideway_plan::node::Protocol;
 use guideway_resources::meta::Uid;
@@ -29,8 +31,25 @@ pub(crate) fn uid(id: NodeId) -> Uid {
 /// The end of the warning for a session list that lacks a node.
 pub(crate) const MISSING: &str = "their sessions are missing";
 
-/// The warning that names the nodes that did not respond.
-pub(crate) fn unresponsive_warning(state: &State, nodes: &[NodeId], consequence: &str) -> Option<String> {
-    let names: Vec<String> = nodes.iter().map(|node| node_name(state, *node)).collect();
+/// The warning that names the nodes which an answer lacks: those that did not respond, and those that are down and were not asked.
+pub(crate) fn unresponsive_warning(state: &State, silent: &[NodeId], consequence: &str) -> Option<String> {
+    unresponsive_warning_among(state, silent, |_, _| true, consequence)
+}
+
+/// The same for an answer that concerns only the nodes whose ID and name satisfy `is_wanted`.
+pub(crate) fn unresponsive_warning_among(
+    state: &State,
+    silent: &[NodeId],
+    is_wanted: impl Fn(NodeId, &str) -> bool,
+    consequence: &str,
+) -> Option<String> {
+    let down = (state.serving_nodes()).filter(|(_, record)| !record.live && record.incarnation.is_some());
+    let missing = BTreeSet::from_iter(down.map(|(node, _)| node).chain(silent.iter().copied()));
+    let named = missing.into_iter().map(|node| (node, node_name(state, node)));
+    let names = Vec::from_iter(
+        named
+            .filter(|(node, name)| is_wanted(*node, name))
+            .map(|(_, name)| name),
+    );
     (!names.is_empty()).then(|| format!("no response from {}: {consequence}", names.join(", ")))
 }

@@ -22,13 +22,15 @@ const CONFIRM_WITHIN: RangeInclusive<Duration> = Duration::from_secs(1)..=Durati
 pub(crate) struct Parameters(Vec<(String, String)>);
 
 /// Parameters that select objects, as opposed to controlling their delivery.
-const SELECTION_PARAMETERS: [&str; 12] = [
+const SELECTION_PARAMETERS: [&str; 14] = [
     "fieldSelector",
     "labelSelector",
     "limit",
     "continue",
     "sortBy",
     "groupBy",
+    "rankBy",
+    "acrossNamespaces",
     "clientCIDR",
     "minAge",
     "maxAge",
@@ -353,7 +355,7 @@ impl Parameters {
         }
     }
 
-    fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, Status> {
+    pub(crate) fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, Status> {
         self.get(name)
             .map(|text| {
                 text.parse()

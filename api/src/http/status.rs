@@ -334,6 +334,16 @@ impl Status {
         self
     }
 
+    /// Marks a refusal as one that a role could lift, unlike that of a policy or a quota.
+    pub(crate) fn for_lack_of_role(mut self) -> Status {
+        self.0.details.causes.push(StatusCause {
+            reason: "RoleMissing",
+            message: "no role of the user grants this".to_owned(),
+            field: String::new(),
+        });
+        self
+    }
+
     /// Adds field errors.
     pub(crate) fn with_causes(mut self, causes: Vec<Cause>) -> Status {
         self.0

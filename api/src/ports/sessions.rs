@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use guideway_plan::session::{
-    Sampling, SessionDetail, SessionEvents, SessionFilter, SessionId, SessionPage, SessionQuery, WatchCursors,
+    GroupPage, GroupQuery, Sampling, SessionDetail, SessionEvents, SessionFilter, SessionId, SessionPage, SessionQuery,
+    WatchCursors,
 };
 use guideway_plan::{NodeId, Plan};
 use guideway_state::Command;
@@ -14,6 +15,9 @@ use guideway_state::impact::EffectCounts;
 pub trait Sessions: Send + Sync + 'static {
     /// The matching sessions of all nodes, in the query's order.
     fn sessions(&self, query: SessionQuery) -> BoxFuture<'_, FoundSessions>;
+
+    /// The first groups of the matching sessions, from each live node.
+    fn session_groups(&self, query: GroupQuery) -> BoxFuture<'_, FoundGroups>;
 
     /// Sessions opened and closed after these cursors, on the nodes that the filter selects. Does not wait for new
     /// events.
@@ -37,6 +41,15 @@ pub trait Sessions: Send + Sync + 'static {
 pub struct FoundSessions {
     /// The merged page.
     pub page: SessionPage,
+    /// Nodes that did not respond, whose sessions are missing.
+    pub silent: Vec<NodeId>,
+}
+
+/// The nodes' responses to a query for groups.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct FoundGroups {
+    /// One for each node that responded.
+    pub pages: Vec<GroupPage>,
     /// Nodes that did not respond, whose sessions are missing.
     pub silent: Vec<NodeId>,
 }

@@ -15,7 +15,7 @@ use crate::catalog::selector::FieldTerm;
 use crate::context::Server;
 use crate::http::blocking::blocking;
 use crate::http::clock::now;
-use crate::http::names::{MISSING, node_name, unresponsive_warning};
+use crate::http::names::{MISSING, node_name, unresponsive_warning_among};
 use crate::http::query::{Freshness, Parameters};
 use crate::http::response;
 use crate::http::status::Status;
@@ -143,6 +143,11 @@ async fn page(
     if let Some(namespace) = &target.namespace {
         tests.push((ClosedField::Namespace(namespace.clone()), true));
     }
+    let of_nodes = Vec::from_iter(tests.iter().filter_map(|(field, equal)| match field {
+        ClosedField::Node(node) => Some((*node, *equal)),
+        _ => None,
+    }));
+    let is_wanted = move |node, _: &str| of_nodes.iter().all(|(other, equal)| (*other == node) == *equal);
     // Fetch one extra to detect another page.
     let query = ClosedQuery {
         tests,
@@ -164,7 +169,7 @@ async fn page(
                 .into_iter()
                 .map(|session| encode(&target, &state, session))
                 .collect(),
-            warnings: Vec::from_iter(unresponsive_warning(&state, &found.silent, MISSING)),
+            warnings: Vec::from_iter(unresponsive_warning_among(&state, &found.silent, is_wanted, MISSING)),
         }
     })
     .await
@@ -183,6 +188,10 @@ fn field(state: &State, target: &Target, term: &FieldTerm) -> Result<ClosedField
     let invalid = |rule: &str| Status::bad_request(format!("fieldSelector: {name}: {value:?} must be {rule}"));
     let address =
         || AddressMatch::parse(value).ok_or_else(|| invalid("an address, an address:port, a :port or a CIDR"));
+    let server = || {
+        let rule = "an address, an address:port, a :port or a CIDR, or a name that `guideway get servers` lists";
+        (state.server_match(target.namespace.as_deref(), value)).ok_or_else(|| invalid(rule))
+    };
     let flag = || value.parse::<bool>().map_err(|_| invalid("true or false"));
     Ok(match name {
         "metadata.name" => ClosedField::Name(value.to_owned()),
@@ -197,15 +206,10 @@ fn field(state: &State, target: &Target, term: &FieldTerm) -> Result<ClosedField
         "spec.listener.name" => ClosedField::Listener(value.to_owned()),
         "spec.route" => ClosedField::Route(NameMatch(value.to_owned())),
         "spec.client" => ClosedField::Client(address()?),
-        "spec.endpoint" => (AddressMatch::parse(value).map(ClosedField::Endpoint))
-            .or_else(|| {
-                state
-                    .server_match(target.namespace.as_deref(), value)
-                    .map(ClosedField::Server)
-            })
-            .ok_or_else(|| {
-                invalid("an address, an address:port, a :port or a CIDR, or a name that `guideway get servers` lists")
-            })?,
+        "spec.endpoint" => match AddressMatch::parse(value) {
+            Some(address) => ClosedField::Endpoint(address),
+            None => ClosedField::Server(server()?),
+        },
         "spec.session" => ClosedField::Session(value.parse().map_err(|_| invalid("the name of a Session"))?),
         "status.id" => ClosedField::Uid(value.parse().map_err(|_| invalid("16 hexadecimal digits"))?),
         "spec.port" => ClosedField::Port(value.parse().map_err(|_| invalid("a port number"))?),
@@ -222,7 +226,10 @@ fn field(state: &State, target: &Target, term: &FieldTerm) -> Result<ClosedField
         }),
         "status.error" => ClosedField::Error(flag()?),
         "status.connectFailed" => ClosedField::ConnectFailed(flag()?),
-        "status.failedEndpoints" => ClosedField::FailedEndpoint(address()?),
+        "status.failedEndpoints" => match AddressMatch::parse(value) {
+            Some(address) => ClosedField::FailedEndpoint(address),
+            None => ClosedField::FailedServer(server()?),
+        },
         _ => {
             return Err(Status::internal(format!(
                 "the field selector {name} is not implemented"

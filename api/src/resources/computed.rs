@@ -158,6 +158,7 @@ fn queries_nodes(source: Computed) -> bool {
             | Computed::Problem
             | Computed::Server
             | Computed::Session
+            | Computed::SessionGroup
             | Computed::TrafficStats
     )
 }

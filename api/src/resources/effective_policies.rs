@@ -1,6 +1,7 @@
 //! `EffectivePolicy` of `guideway.dev/v1alpha1`: each setting in force for an object, with its source. It is not stored.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
@@ -16,7 +17,9 @@ use crate::http::query::Parameters;
 use crate::http::response;
 use crate::http::status::Status;
 use crate::request::target::Target;
-use crate::resources::types::effective_policy::{EffectivePolicyBody, EffectivePolicyStatus, SettingInForce, summary};
+use crate::resources::types::effective_policy::{
+    AllowedExposure, EffectivePolicyBody, EffectivePolicyStatus, SettingInForce, summary,
+};
 use crate::resources::types::{self, Metadata};
 
 const KINDS: [Kind; 5] = [
@@ -31,8 +34,14 @@ const KINDS: [Kind; 5] = [
 pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameters) -> Result<Response<Body>, Status> {
     let (state, target) = (server.state(parameters.freshness()?).await?, target.clone());
     blocking(move || {
+        let (namespace, name) = (target.namespace.as_deref().unwrap_or_default(), target.name());
+        let (keys, allowed) = match name.strip_prefix("namespace.") {
+            Some(own) if own == namespace => (Vec::new(), allowed(&state, &target, namespace)?),
+            Some(_) => return Err(Status::not_found(&target.resource, name)),
+            None => (objects(&state, &target)?, None),
+        };
         let mut subjects = BTreeMap::new();
-        for key in objects(&state, &target)? {
+        for key in keys {
             may_get(&state, &target, &key)?;
             subjects.append(&mut match key.kind {
                 Kind::Gateway | Kind::ListenerSet => settings_of(&state, &key),
@@ -42,8 +51,8 @@ pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameter
         let status = EffectivePolicyStatus {
             policies_add_up: true,
             settings: rows(&state, &target, subjects),
+            allowed,
         };
-        let (namespace, name) = (target.namespace.as_deref().unwrap_or_default(), target.name());
         let metadata = Metadata::namespaced(
             namespace,
             name.to_owned(),
@@ -53,6 +62,29 @@ pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameter
         Ok(response::json(StatusCode::OK, &target.view.one(&target, object)))
     })
     .await?
+}
+
+/// The limits of the namespace's ExposurePolicies, for a caller that may list those.
+fn allowed(state: &State, target: &Target, namespace: &str) -> Result<Option<AllowedExposure>, Status> {
+    authorization::check_in(
+        state,
+        &target.of(&target.key(Kind::ExposurePolicy)),
+        Verb::List.as_str(),
+        "",
+    )?;
+    let text = |ports: RangeInclusive<u16>| match ports.into_inner() {
+        (first, last) if first == last => first.to_string(),
+        (first, last) => format!("{first}-{last}"),
+    };
+    Ok(state.allowed_in(namespace).map(|allowed| AllowedExposure {
+        ports: allowed.ports.map(|ports| ports.into_iter().map(text).collect()),
+        addresses: allowed.addresses,
+        address_pools: allowed.address_pools,
+        needs_address: allowed.needs_address,
+        hostnames: allowed.hostnames,
+        endpoint_addresses: allowed.endpoint_addresses,
+        forwarding_modes: allowed.forwarding_modes,
+    }))
 }
 
 /// The objects that the request's name stands for.
@@ -72,8 +104,8 @@ fn objects(state: &State, target: &Target) -> Result<Vec<ObjectKey>, Status> {
         }
         None => {
             return Err(Status::bad_request(
-                "the name of an EffectivePolicy must be KIND.NAME, where KIND is gateway, listenerset, tcproute, udproute, tlsroute or \
-                 exposedservice",
+                "the name of an EffectivePolicy must be KIND.NAME, where KIND is gateway, listenerset, tcproute, udproute, tlsroute, \
+                 exposedservice or namespace",
             ));
         }
     };

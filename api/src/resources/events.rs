@@ -178,6 +178,7 @@ fn encode_diagnosis(time: UnixMillis, sighting: &Sighting, raised: bool) -> Valu
         namespace: sighting.about.namespace.clone(),
         name: sighting.about.name.clone(),
         uid: sighting.uid.clone(),
+        description: None,
     };
     let cause = sighting.finding.cause;
     let position = format!("node {name:?}, listener {listener:?}");
@@ -219,17 +220,20 @@ fn about_node(node: NodeId, name: &str) -> About {
         namespace: String::new(),
         name: name.to_owned(),
         uid: crate::http::names::uid(node),
+        description: None,
     }
 }
 
 fn encode_user_action(action: &UserEvent) -> Value {
     let by = &action.by;
+    let object = action.about.description.as_deref().unwrap_or("it");
+    let total = if action.count > 1 { " in all" } else { "" };
     let (kind, reason, message) = match &action.act {
         Act::ClosedSessions(1) => (EventType::Normal, "SessionsClosed", format!("{by} closed 1 session")),
         Act::ClosedSessions(count) => (
             EventType::Normal,
             "SessionsClosed",
-            format!("{by} closed {count} sessions"),
+            format!("{by} closed {count} sessions{total}"),
         ),
         Act::BeganDrain(drain) => (
             EventType::Normal,
@@ -246,9 +250,9 @@ fn encode_user_action(action: &UserEvent) -> Value {
             "DrainEnded",
             format!("{by} ended the drain {drain:?}"),
         ),
-        Act::Created => (EventType::Normal, "Created", format!("{by} created it")),
-        Act::Changed => (EventType::Normal, "Changed", format!("{by} changed it")),
-        Act::Deleted => (EventType::Normal, "Deleted", format!("{by} deleted it")),
+        Act::Created => (EventType::Normal, "Created", format!("{by} created {object}")),
+        Act::Changed => (EventType::Normal, "Changed", format!("{by} changed {object}")),
+        Act::Deleted => (EventType::Normal, "Deleted", format!("{by} deleted {object}")),
         Act::Refused(verb) => (
             EventType::Warning,
             "Refused",

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
 use guideway_plan::plan::{ListenerName, ListenerService, Plan, Pool, Route};
+use guideway_resources::name::Name;
 use guideway_resources::{Kind, Object, ObjectKey};
 use guideway_state::State;
 use guideway_state::plan;
@@ -65,7 +66,7 @@ pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameter
             .iter()
             .filter(|entry| requested.namespace.as_ref() == Some(&entry.namespace));
         let entry = own.find(|entry| entry.name() == requested.name())?;
-        Some(entry.encode(&requested, &plan))
+        Some(entry.encode(&state, &requested, &plan))
     });
     let object = object.await?;
     let object = object.ok_or_else(|| Status::not_found(&target.resource, target.name()))?;
@@ -89,7 +90,7 @@ pub(crate) async fn find(server: &Server, target: &Target, parameters: &Paramete
             here && selection.matches(|field| entry.values(field))
         };
         let wanted = all.iter().filter(wanted);
-        wanted.map(|entry| entry.encode(&target, &plan)).collect()
+        wanted.map(|entry| entry.encode(&state, &target, &plan)).collect()
     });
     Ok(Listing {
         items: items.await?,
@@ -176,7 +177,7 @@ impl RoutePool {
         }
     }
 
-    fn encode(&self, target: &Target, plan: &Plan) -> Value {
+    fn encode(&self, state: &State, target: &Target, plan: &Plan) -> Value {
         let spec = PoolSpec {
             route: self.route_name(),
             route_kind: self.kind.info().name.into(),
@@ -186,7 +187,11 @@ impl RoutePool {
             return_paths: forwarding::return_paths(&self.pool, self.range, &self.addresses, &self.sources),
         };
         let prepared = self.pool.prepared.as_ref().map(|prepared| prepared.generation);
-        let status = shares(&self.pool).into_status(&self.pool, plan.generation, prepared);
+        let mut status = shares(&self.pool).into_status(&self.pool, plan.generation, prepared);
+        let names = state.server_names(&Name::new(&self.namespace, &self.route).key(self.kind));
+        for endpoint in &mut status.endpoints {
+            endpoint.server = names.get(&endpoint.endpoint).map(|name| (*name).to_owned());
+        }
         let uid = format!("pool-{}-{}", self.pool.id.route.0, self.pool.id.rule);
         let metadata = Metadata::namespaced(&self.namespace, self.name(), uid);
         types::object(target, metadata, PoolBody { spec, status })

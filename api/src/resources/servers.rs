@@ -19,6 +19,7 @@ use serde_json::Value;
 pub(crate) use self::drain::wait_time;
 use crate::context::Server;
 use crate::http::blocking::blocking;
+use crate::http::names::unresponsive_warning;
 use crate::http::query::Parameters;
 use crate::http::response;
 use crate::http::status::Status;
@@ -50,8 +51,10 @@ pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameter
         .first()
         .ok_or_else(|| Status::not_found(&target.resource, target.name()))?;
     let row = Row::of(&state, first.namespace(), first.server(), &endpoints);
-    let object = with_sessions(server, target, vec![row]).await.items.remove(0);
-    Ok(response::json(StatusCode::OK, &target.view.one(target, object)))
+    let mut listing = with_sessions(server, target, vec![row]).await;
+    let mut response = response::json(StatusCode::OK, &target.view.one(target, listing.items.remove(0)));
+    response::warn(&mut response, &listing.warnings);
+    Ok(response)
 }
 
 /// One page of the selected servers, by namespace and name.
@@ -123,13 +126,11 @@ async fn with_sessions(server: &Server, target: &Target, rows: Vec<Row>) -> List
         row.body.status.sessions = sums.into_iter().max();
         row.encode(target)
     });
-    let warning = format!(
-        "{} nodes did not respond, so their sessions are not counted",
-        found.silent.len()
-    );
+    let state = Arc::clone(&server.cluster.watch().borrow().state);
+    let warning = unresponsive_warning(&state, &found.silent, "their sessions are not counted");
     Listing {
         items: items.collect(),
-        warnings: Vec::from_iter((!found.silent.is_empty()).then_some(warning)),
+        warnings: Vec::from_iter(warning),
         next: None,
     }
 }

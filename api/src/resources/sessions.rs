@@ -21,7 +21,7 @@ use crate::audit::{Event, Record};
 use crate::catalog::Verb;
 use crate::context::Server;
 use crate::http::blocking::blocking;
-use crate::http::names::{MISSING, node_name, unresponsive_warning};
+use crate::http::names::{MISSING, node_name};
 use crate::http::query::{Freshness, Parameters};
 use crate::http::response;
 use crate::http::status::Status;
@@ -36,6 +36,9 @@ pub(crate) use self::watch::watch;
 
 /// Maximum sessions that one `deletecollection` closes. The response warns if more match.
 const MAX_CLOSED_PER_REQUEST: usize = 1_000_000;
+
+/// Each 10 000 sessions that a list skips cost the nodes another scan.
+const MAX_SKIPPED: usize = 1_000_000;
 
 /// Handles `GET` on one session.
 pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameters) -> Result<Response<Body>, Status> {
@@ -55,11 +58,14 @@ pub(crate) async fn get(server: &Server, target: &Target, parameters: &Parameter
 pub(crate) async fn list(server: &Server, target: &Target, parameters: &Parameters) -> Result<Response<Body>, Status> {
     let state = server.state(Freshness::Local).await?;
     let selection = SessionSelection::read(&state, parameters, target, server.limits.list_page)?.for_watch();
-    let FoundSessions {
-        page,
-        silent: unresponsive,
-    } = selection.page(&*server.cluster, &state).await;
-    let unresponsive = unresponsive_warning(&state, &unresponsive, MISSING);
+    let skipped = parameters.number("skip")?.unwrap_or(0);
+    if skipped > MAX_SKIPPED {
+        return Err(Status::bad_request(format!(
+            "skip: must be at most {MAX_SKIPPED}; use a selector, or reverse the order"
+        )));
+    }
+    let FoundSessions { page, silent } = selection.page_after(skipped, &*server.cluster, &state).await;
+    let unresponsive = selection.missing_nodes(&state, &silent, MISSING);
     let version = selection.version(&page);
     let token = selection.token_after(&page);
     let target = target.clone();
@@ -165,7 +171,7 @@ pub(crate) async fn delete_collection(
         ));
     }
     let silent_nodes: Vec<NodeId> = silent_nodes.into_iter().collect();
-    warnings.extend(unresponsive_warning(&state, &silent_nodes, MISSING));
+    warnings.extend(selection.missing_nodes(&state, &silent_nodes, "their sessions are not counted, and stay open"));
     let details = json!({ "group": target.resource.group, "kind": target.resource.plural });
     let mut response = response::json(StatusCode::OK, &success(details, &message));
     response::warn(&mut response, &warnings);

@@ -19,7 +19,7 @@ use crate::catalog::selector::FieldTerm;
 use crate::context::Server;
 use crate::http::blocking::blocking;
 use crate::http::clock::now;
-use crate::http::names::{node_name, protocol_name, unresponsive_warning};
+use crate::http::names::{node_name, protocol_name, unresponsive_warning_among};
 use crate::http::query::{Freshness, Parameters};
 use crate::http::response;
 use crate::http::status::Status;
@@ -146,10 +146,10 @@ async fn page(
     let mut found = server.cluster.traffic_stats(query).await;
     let is_wanted = |node: NodeId| only.is_none_or(|wanted| wanted == node);
     found.nodes.retain(|(node, _)| is_wanted(*node));
-    found.silent.retain(|node| is_wanted(*node));
-    let warnings = Vec::from_iter(unresponsive_warning(
+    let warnings = Vec::from_iter(unresponsive_warning_among(
         &state,
         &found.silent,
+        |node, _| is_wanted(node),
         "their statistics are missing",
     ));
 

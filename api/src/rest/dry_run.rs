@@ -82,8 +82,12 @@ impl DryRun {
     pub(super) fn overridden_revisions(&self) -> Vec<String> {
         let pending = self.before.history().unconfirmed().pending();
         let overridden = pending.filter_map(|pending| {
-            let mut keys = pending.revision.changes.iter().map(|change| &change.key);
-            let key = keys.find(|key| Action::between(self.before.get(key), self.after.get(key)).is_some())?;
+            let change = pending.revision.changes.iter().find(|change| {
+                let after = self.after.get(&change.key);
+                let is_restored = Action::between(change.before.as_ref(), after).is_none();
+                Action::between(self.before.get(&change.key), after).is_some() && !is_restored
+            });
+            let key = &change?.key;
             let number = pending.revision.number;
             Some(format!("revision {number} awaits confirmation, but no longer rolls back the objects of this write, such as {key}"))
         });

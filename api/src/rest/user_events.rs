@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use guideway_plan::NodeId;
 use guideway_plan::node::Protocol;
 use guideway_plan::session::{SessionId, SessionRow};
-use guideway_resources::resource::Drain;
+use guideway_resources::resource::{Ban, Drain};
 use guideway_resources::{Kind, Object, ObjectKey};
 use guideway_state::State;
 use guideway_state::built_in_roles::is_viewed;
@@ -130,6 +130,19 @@ pub(crate) fn about(object: &Object) -> About {
         namespace: meta.namespace.clone(),
         name: meta.name.clone(),
         uid: meta.uid.clone(),
+        description: match object {
+            Object::Ban(ban) => Some(describe_ban(ban)),
+            _ => None,
+        },
+    }
+}
+
+fn describe_ban(ban: &Ban) -> String {
+    const MAX_NAMED: usize = 3;
+    let named = Vec::from_iter(ban.spec.cidrs.iter().take(MAX_NAMED).map(ToString::to_string)).join(", ");
+    match ban.spec.cidrs.len().saturating_sub(MAX_NAMED) {
+        0 => format!("the ban of {named}"),
+        more => format!("the ban of {named} and {more} more"),
     }
 }
 
@@ -142,5 +155,6 @@ fn about_node(state: &State, matches: impl Fn(NodeId, &str) -> bool) -> Option<A
         namespace: String::new(),
         name: record.facts.name.clone(),
         uid: crate::http::names::uid(id),
+        description: None,
     })
 }

@@ -9,6 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use guideway_api::ports::FoundGroups;
 use guideway_api::ports::{
     AuditLogs, AuditQuery, BackupPieces, ClosedSessions, Cluster, Committed, FoundAuditLines, FoundClosed, FoundEvents,
     FoundProbes, FoundRollout, FoundSessions, FoundUserEvents, NodeSilent, ProbeAge, Probes, ProposeFailure,
@@ -19,7 +20,9 @@ use guideway_identity::{ApiToken, CookieKey, SealingKeys};
 use guideway_plan::health::{CheckTarget, LastProbe, Met};
 use guideway_plan::member::NodeView;
 use guideway_plan::node::{NodeInfo, NodeStats, Role};
-use guideway_plan::session::{Sampling, SessionDetail, SessionFilter, SessionId, SessionQuery, WatchCursors};
+use guideway_plan::session::{
+    GroupQuery, Sampling, SessionDetail, SessionFilter, SessionId, SessionQuery, WatchCursors,
+};
 use guideway_plan::traffic::ClosedQuery;
 use guideway_plan::{Incarnation, NodeId, Plan};
 use guideway_resources::level;
@@ -312,6 +315,10 @@ impl UserEvents for MemoryCluster {
 impl Sessions for MemoryCluster {
     fn sessions(&self, query: SessionQuery) -> BoxFuture<'_, FoundSessions> {
         async move { self.live.page(&query) }.boxed()
+    }
+
+    fn session_groups(&self, query: GroupQuery) -> BoxFuture<'_, FoundGroups> {
+        async move { self.live.groups(&query) }.boxed()
     }
 
     fn session_events(&self, filter: SessionFilter, after: WatchCursors) -> BoxFuture<'_, FoundEvents> {

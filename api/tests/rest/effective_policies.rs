@@ -59,3 +59,32 @@ async fn each_setting_has_its_source_and_an_override_is_named() {
         .expect(404);
     client.get(&format!("{GROUP}/effectivepolicies/db")).await.expect(400);
 }
+
+#[tokio::test]
+async fn namespace_has_what_all_its_exposure_policies_allow() {
+    let server = Server::start().await;
+    let client = Client::new(server.address);
+    let path = format!("{GROUP}/effectivepolicies/namespace.default");
+    let allowed = async || client.get(&path).await.expect(200)["status"]["allowed"].take();
+    assert_eq!(allowed().await, Value::Null);
+    for (name, range) in [("own", "192.0.2.0/28"), ("other", "198.51.100.0/28")] {
+        let pool = json!({"metadata": {"name": name}, "spec": {"addresses": [range], "announce": "None"}});
+        (client.post("/apis/guideway.dev/v1alpha1/ipaddresspools", &pool).await).expect(201);
+    }
+    let specs = [
+        json!({"ports": [443, "8000-8999"], "addresses": ["192.0.2.0/24"], "hostnames": ["*.team.test"], "forwardingModes": ["Proxy", "NAT"]}),
+        json!({"ports": ["400-8099"], "hostnames": ["db.team.test", "other.test"]}),
+    ];
+    for (name, spec) in ["first", "second"].into_iter().zip(specs) {
+        let policy = json!({"metadata": {"name": name}, "spec": spec});
+        (client.post(&format!("{GROUP}/exposurepolicies"), &policy).await).expect(201);
+    }
+    assert_eq!(
+        allowed().await,
+        json!({
+            "ports": ["443", "8000-8099"], "addresses": ["192.0.2.0/24"], "addressPools": ["own"], "needsAddress": true,
+            "hostnames": ["db.team.test"], "forwardingModes": ["Proxy", "NAT", "Auto"],
+        })
+    );
+    (client.get(&format!("{GROUP}/effectivepolicies/namespace.other")).await).expect(404);
+}

@@ -187,7 +187,7 @@ async fn closing_sessions_emits_route_event() {
     let one = event("SessionsClosed", "root closed 1 session", 1);
     assert_eq!(about(&client, "TCPRoute", "postgres").await, [one]);
     client.delete(sessions).await.expect(200);
-    let all = event("SessionsClosed", "root closed 4 sessions", 2);
+    let all = event("SessionsClosed", "root closed 4 sessions in all", 2);
     assert_eq!(about(&client, "TCPRoute", "postgres").await, [all]);
     // Nothing is left to close.
     client.delete(sessions).await.expect(200);

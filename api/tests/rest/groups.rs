@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use guideway_plan::NodeId;
 use guideway_plan::node::Protocol;
+use guideway_plan::{Incarnation, NodeId};
+use guideway_state::Command;
 use serde_json::{Value, json};
 
 use super::client::Client;
@@ -23,6 +24,7 @@ async fn start() -> (Server, Client) {
         live.add_with(node, client, endpoint, |_, row| {
             row.age = Duration::from_secs(10);
             row.bytes = bytes;
+            row.rates = bytes.map(|bytes| bytes / 10);
         });
     }
     live.add_with(2, "10.1.0.3:1004", "10.0.0.3:53", |id, row| {
@@ -68,7 +70,6 @@ async fn groups_are_summed_and_sorted_by_throughput() {
         (&status["bytesFromClient"], &status["bytesFromEndpoint"]),
         (&json!(2000), &json!(6000))
     );
-    // The first snapshot reports the mean over the sessions' ten seconds.
     assert_eq!(
         (
             &status["rates"]["bytesFromClient"],
@@ -76,7 +77,7 @@ async fn groups_are_summed_and_sorted_by_throughput() {
         ),
         (&json!(200), &json!(600))
     );
-    assert_eq!(status["rates"]["measuredMilliseconds"], Value::Null);
+    assert_eq!(status["rates"]["measuredMilliseconds"], 2000);
 }
 
 #[tokio::test]
@@ -106,7 +107,19 @@ async fn group_by_combines_with_selectors() {
     );
     let few = client.get(&format!("{ALL}?groupBy=client&limit=1")).await;
     assert_eq!(groups(&few.expect(200)).len(), 1);
-    assert!(few.warnings()[0].contains("2 more groups"), "{:?}", few.warnings());
+    let across = client
+        .get(&format!("{ALL}?groupBy=node&acrossNamespaces=true"))
+        .await
+        .expect(200);
+    assert_eq!(
+        groups(&across),
+        [(json!({"node": "one"}), 2), (json!({"node": "two"}), 2)]
+    );
+    let named = format!("{ALL}?groupBy=client&fieldSelector=metadata.name%3D2-abc-t0-2-1");
+    assert_eq!(
+        groups(&client.get(&named).await.expect(200)),
+        [(json!({"client": "10.1.0.2"}), 1)]
+    );
     let largest = client
         .get(&format!("{ALL}?groupBy=client&rankBy=sessions&limit=1"))
         .await;
@@ -123,21 +136,77 @@ async fn group_by_combines_with_selectors() {
     client.get(&format!("{ALL}/one")).await.expect(404);
 }
 
+/// Node two has 2 500 busier clients than the one that leads the cluster's ranking through node one.
 #[tokio::test]
-async fn snapshot_is_cached_between_requests() {
+async fn leading_group_has_its_sessions_of_every_node() {
     let (server, client) = start().await;
-    assert_eq!(
-        groups(&client.get(&format!("{ALL}?groupBy=protocol")).await.expect(200)).len(),
-        2
-    );
-    server.cluster.live.add(1, "10.1.0.9:1009", "10.0.0.9:5432");
-    let again = client.get(&format!("{ALL}?groupBy=endpoint")).await.expect(200);
-    let known = groups(&again)
-        .iter()
-        .any(|(spec, _)| spec["endpoint"] == "10.0.0.9:5432");
-    // On a busy machine the cache may have expired, which the measurement interval then shows.
-    let measured = again["items"][0]["status"]["rates"]["measuredMilliseconds"].as_u64();
-    assert_eq!(known, measured.is_some_and(|over| over >= 1000), "{again}");
+    let live = &server.cluster.live;
+    for number in 0..2500 {
+        let address = format!("10.2.{}.{}:1", number / 250, number % 250);
+        live.add_with(2, &address, "10.0.0.1:5432", |_, row| row.rates = [100, 0]);
+    }
+    for port in 1..=7 {
+        live.add(2, &format!("10.1.0.1:{port}"), "10.0.0.1:5432");
+    }
+    for rank in ["throughput", "sessions"] {
+        let response = client.get(&format!("{ALL}?groupBy=client&rankBy={rank}")).await;
+        let found = groups(&response.expect(200));
+        assert_eq!((found.len(), &found[0]), (1000, &(json!({"client": "10.1.0.1"}), 9)));
+        assert!(
+            response.warnings()[0].contains("1503 more groups"),
+            "{:?}",
+            response.warnings()
+        );
+    }
+}
+
+#[tokio::test]
+async fn list_skips_to_any_place_of_its_order() {
+    let (server, client) = start().await;
+    for rate in 1..=10_100 {
+        (server.cluster.live).add_with(rate % 2 + 1, "10.3.0.1:1", "10.0.0.1:5432", |_, row| {
+            row.rates = [rate, 0]
+        });
+    }
+    let list = "/apis/guideway.dev/v1alpha1/sessions?fieldSelector=spec.client%3D10.3.0.1&sortBy=rate&limit=3";
+    for (skip, rates) in [
+        (0, &[1, 2, 3][..]),
+        (9999, &[10_000, 10_001, 10_002]),
+        (10_099, &[10_100]),
+        (20_000, &[]),
+    ] {
+        let page = client.get(&format!("{list}&skip={skip}")).await.expect(200);
+        let items = page["items"].as_array().expect("items").iter();
+        let found = Vec::from_iter(items.map(|item| item["status"]["rates"]["bytesFromClient"].clone()));
+        assert_eq!(found, rates);
+        let left = page["metadata"]["remainingItemCount"].as_i64().unwrap_or(0);
+        assert_eq!(left, (10_097 - skip).max(0));
+    }
+    client.get(&format!("{list}&skip=1000001")).await.expect(400);
+}
+
+#[tokio::test]
+async fn every_answer_names_a_node_that_is_down() {
+    let (server, client) = start().await;
+    let (node, incarnation) = (NodeId(2), Incarnation(7));
+    server.cluster.start_node(node, incarnation);
+    server.cluster.apply(Command::NodeDown { node, incarnation });
+    let own = ["sessions", "sessiongroups", "closedsessions", "servers"]
+        .map(|plural| format!("/apis/guideway.dev/v1alpha1/{plural}"));
+    for path in own.iter().map(String::as_str).chain(["/api/v1/events"]) {
+        let warnings = client.get(path).await.warnings();
+        assert!(
+            warnings.iter().any(|text| text.contains("no response from two")),
+            "{path}: {warnings:?}"
+        );
+    }
+    for path in &own[..3] {
+        let warnings = client
+            .get(&format!("{path}?fieldSelector=spec.node%3Done"))
+            .await
+            .warnings();
+        assert!(warnings.is_empty(), "{path}: {warnings:?}");
+    }
 }
 
 #[tokio::test]

@@ -5,12 +5,15 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use guideway_api::ports::{ClosedSessions, FoundEvents, FoundSessions, NodeSilent, SessionImpact, TriedChange};
+use guideway_api::ports::{
+    ClosedSessions, FoundEvents, FoundGroups, FoundSessions, NodeSilent, SessionImpact, TriedChange,
+};
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::{ListenerName, Why};
 use guideway_plan::session::{
-    LocalSessionId, Rates, Sampling, SessionDetail, SessionEvent, SessionEvents, SessionFilter, SessionId, SessionPage,
-    SessionQuery, SessionRow, SessionState, TablePosition, TcpStats, WatchCursor, WatchCursors,
+    GroupBuilder, GroupQuery, LocalSessionId, Rates, Sampling, SessionDetail, SessionEvent, SessionEvents,
+    SessionFilter, SessionId, SessionPage, SessionQuery, SessionRow, SessionState, TablePosition, TcpStats,
+    WatchCursor, WatchCursors,
 };
 use guideway_plan::{Incarnation, NodeId};
 use guideway_state::impact::EffectCounts;
@@ -162,6 +165,24 @@ impl LiveSessions {
         }
     }
 
+    /// Simulates the nodes' responses to a query for groups.
+    pub(crate) fn groups(&self, query: &GroupQuery) -> FoundGroups {
+        let name = |node: NodeId| if node == NodeId(1) { "one" } else { "another" };
+        let mut builders = BTreeMap::new();
+        for (id, row) in self.rows.lock().expect("lock").iter() {
+            if !self.is_silent(id.node) && query.filter.wants_node(id.node, name(id.node)) {
+                builders
+                    .entry(id.node)
+                    .or_insert_with(|| query.builder())
+                    .add(id.node, row);
+            }
+        }
+        FoundGroups {
+            pages: builders.into_values().map(GroupBuilder::finish).collect(),
+            silent: self.silent_nodes(),
+        }
+    }
+
     pub(crate) fn session(&self, id: SessionId, sampling: Sampling) -> Result<Option<SessionDetail>, NodeSilent> {
         if self.is_silent(id.node) {
             return Err(NodeSilent { node: id.node });
@@ -250,6 +271,7 @@ fn row(id: LocalSessionId, client: &str, endpoint: &str) -> SessionRow {
         packets: [0, 0],
         handover: None,
         is_answered: false,
+        rates: [0; 2],
         port: 5432,
         source: None,
     }

@@ -71,16 +71,18 @@ fn names(list: &Value) -> Vec<String> {
 async fn sort_by_rate_matches_reported_rates() {
     let (server, client) = start().await;
     let live = &server.cluster.live;
-    for (millis, bytes) in [(1900, 1900), (1000, 1500), (100, 300)] {
+    // The session with the highest lifetime mean is idle now.
+    for (bytes, rates) in [(9_000_000, [0, 0]), (1500, [700, 800]), (300, [0, 300])] {
         live.add_with(1, "10.1.0.1:1001", "10.0.0.1:5432", |_, row| {
-            row.age = Duration::from_millis(millis);
-            row.bytes = [bytes, 0];
+            (row.age, row.bytes, row.rates) = (Duration::from_secs(1), [bytes, 0], rates);
         });
     }
     let list = client.get(&format!("{ALL}?sortBy=-rate")).await.expect(200);
     let items = list["items"].as_array().expect("items").iter();
-    let rates: Vec<&Value> = items.map(|item| &item["status"]["bytesPerSecond"]).collect();
-    assert_eq!(rates, [1500, 1000, 300]);
+    let rates: Vec<&Value> = items
+        .map(|item| &item["status"]["rates"]["bytesFromEndpoint"])
+        .collect();
+    assert_eq!(rates, [800, 300, 0]);
 }
 
 #[tokio::test]
@@ -344,7 +346,7 @@ async fn delete_collection_closes_selected_sessions() {
         dry_run.warnings(),
         [
             "299 - \"2 sessions on 1 node would be closed\"",
-            "299 - \"no response from two: their sessions are missing\""
+            "299 - \"no response from two: their sessions are not counted, and stay open\""
         ]
     );
     assert_eq!(server.cluster.live.names().len(), 4);

@@ -76,7 +76,11 @@ async fn denial_names_user_verb_and_namespace() {
     let (_server, _root, jane) = tenant().await;
     let status = jane.get("/api/v1/namespaces/bank/secrets/there").await.expect(403);
     assert_eq!(status["reason"], "Forbidden");
-    assert_eq!(status["details"], json!({"name": "there", "kind": "secrets"}));
+    let cause = json!({"reason": "RoleMissing", "message": "no role of the user grants this"});
+    assert_eq!(
+        status["details"],
+        json!({"name": "there", "kind": "secrets", "causes": [cause]})
+    );
     assert_eq!(
         status["message"],
         "secrets \"there\" is forbidden: user \"jane\" may not get secrets in the namespace \"bank\""

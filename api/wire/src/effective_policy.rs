@@ -1,11 +1,12 @@
 //! Wire types of `EffectivePolicy`.
 
+use guideway_resources::resource::{AddressRange, ForwardingMode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 /// The settings in force for one object. Its name is the object's kind in lower case, a dot and its name, such as `tcproute.db`. The kind is
-/// Gateway, ListenerSet, a route or ExposedService.
+/// Gateway, ListenerSet, a route, ExposedService or Namespace.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EffectivePolicyBody {
     /// The settings and their sources.
@@ -20,6 +21,34 @@ pub struct EffectivePolicyStatus {
     pub policies_add_up: bool,
     /// The fields that an object sets. The others have their defaults.
     pub settings: Vec<SettingInForce>,
+    /// Only for a Namespace that has ExposurePolicies: what they allow together.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub allowed: Option<AllowedExposure>,
+}
+
+/// The limits of a namespace's services. A list that is absent allows everything, and an empty one nothing.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AllowedExposure {
+    /// Ports, and ranges such as `8000-8999`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ports: Option<Vec<String>>,
+    /// Addresses, ranges and CIDRs that a service may name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub addresses: Option<Vec<AddressRange>>,
+    /// The IPAddressPools that a service may name.
+    pub address_pools: Vec<String>,
+    /// Whether a service must name an address or a pool.
+    pub needs_address: bool,
+    /// Hostnames and wildcards.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hostnames: Option<Vec<String>>,
+    /// Addresses, ranges and CIDRs of endpoints.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub endpoint_addresses: Option<Vec<AddressRange>>,
+    /// Forwarding modes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub forwarding_modes: Option<Vec<ForwardingMode>>,
 }
 
 /// One field of a policy or Backend that is in force.

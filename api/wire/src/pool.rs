@@ -95,6 +95,9 @@ pub struct PoolStatus {
 pub struct PoolEndpoint {
     /// address:port of the endpoint.
     pub endpoint: SocketAddr,
+    /// Name of the endpoint's server, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub server: Option<String>,
     /// The object that defines the endpoint.
     pub origin: String,
     /// State of the endpoint. Ready: receives new sessions. Draining: keeps its existing sessions only. Leaving: is

@@ -93,7 +93,7 @@ pub struct SessionStatus {
     /// Why the session was closed. Only in the DELETED event of a watch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub close_reason: Option<String>,
-    /// Throughput during the two seconds for which a get waits. Omitted in lists and watches, and with `?rates=false`.
+    /// Throughput during the last two seconds. A get measures packets too, and waits that long unless it has `?rates=false`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rates: Option<SessionRates>,
     /// Destination address that the client connected to. Omitted in lists and watches.

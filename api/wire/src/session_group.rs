@@ -9,9 +9,9 @@ use crate::TransportProtocol;
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupBody {
-    /// The values of the `groupBy` fields. Sessions are also grouped by namespace.
+    /// The values of the `groupBy` fields. Sessions are also grouped by namespace, unless `acrossNamespaces` is set.
     pub spec: GroupSpec,
-    /// Totals of the sessions that were active when the sample was taken.
+    /// Totals of the active sessions.
     pub status: GroupStatus,
 }
 
@@ -61,8 +61,7 @@ pub struct GroupRates {
     pub bytes_from_client: u64,
     /// Bytes per second from endpoints.
     pub bytes_from_endpoint: u64,
-    /// Measurement interval, in milliseconds; absent in the first sample. A session without an earlier sample counts
-    /// with its mean throughput since it was accepted.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub measured_milliseconds: Option<u64>,
+    /// Approximate measurement interval, in milliseconds.
+    #[serde(default)]
+    pub measured_milliseconds: u64,
 }

@@ -13,6 +13,15 @@ impl Side {
     /// Both, in the order of their indexes.
     pub const BOTH: [Side; 2] = [Side::Client, Side::Endpoint];
 
+    /// A pair of counts that has `count` for this side, and 0 for the other.
+    #[inline]
+    pub const fn share(self, count: u64) -> [u64; 2] {
+        match self {
+            Side::Client => [count, 0],
+            Side::Endpoint => [0, count],
+        }
+    }
+
     /// The opposite side.
     #[inline]
     pub const fn other(self) -> Side {

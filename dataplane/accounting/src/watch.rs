@@ -226,6 +226,7 @@ mod tests {
             packets: [0; 2],
             handover: None,
             is_answered: false,
+            rates: [0; 2],
             port: 5432,
             source: None,
         })

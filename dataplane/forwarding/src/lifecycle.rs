@@ -18,12 +18,15 @@ mod counts;
 mod doubt;
 mod log;
 mod merge;
+mod rate;
 mod receipts;
 #[cfg(test)]
 mod simulation;
 mod visit;
 
 use std::time::Duration;
+
+use guideway_plan::session::RateMeter;
 
 use self::doubt::Doubt;
 pub(crate) use self::doubt::Reset;
@@ -81,6 +84,7 @@ pub(crate) struct Life {
     /// The bytes that some node's metrics include.
     accounted: [u64; 2],
     doubt: Option<Box<Doubt>>,
+    meter: Option<Box<RateMeter>>,
     /// The time of the next visit.
     due: u32,
     /// When the peers were last told of it; of a closed flow, when it was closed. 0 for never.

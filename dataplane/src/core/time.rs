@@ -15,6 +15,11 @@ impl Micros {
         )
     }
 
+    /// In whole milliseconds.
+    pub fn millis(self) -> u64 {
+        self.0 / 1000
+    }
+
     /// How long after `earlier` this is; zero if it is not.
     pub fn since(self, earlier: Micros) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))

@@ -61,6 +61,7 @@ impl Listing<'_> {
             age: self.now.since(session.opened),
             idle: self.now.since(session.touched),
             bytes: session.bytes,
+            rates: session.meter.rates(self.now.millis()),
             packets: [0; 2],
             handover: record.handover.status,
             is_answered: record.is_answered(),

@@ -285,8 +285,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn session_record_fits_320_bytes() {
+    fn session_record_fits_344_bytes() {
         let slot = Slab::<Record>::SLOT_BYTES;
-        assert!(slot <= 320, "a session has grown to {slot} bytes");
+        assert!(slot <= 344, "a session has grown to {slot} bytes");
     }
 }

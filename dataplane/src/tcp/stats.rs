@@ -16,7 +16,7 @@ use guideway_accounting::{Batch, ClosedRecord, Closing, HeaderKind, Line, Listen
 use guideway_plan::diagnosis::{Basis, Cause};
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::Why;
-use guideway_plan::session::{LocalSessionId, Performance, TablePosition};
+use guideway_plan::session::{LocalSessionId, Performance, RateMeter, TablePosition};
 use guideway_plan::trace::Step;
 use guideway_plan::values::ClientIdentity;
 use guideway_plan::{Incarnation, NodeId};
@@ -62,6 +62,7 @@ pub(crate) struct SessionStats {
     pub(super) touched: Micros,
     /// Bytes received from the client and from the endpoint.
     pub(super) bytes: [u64; 2],
+    pub(super) meter: RateMeter,
     pub(super) tries: u8,
     /// Why the session goes to its endpoint.
     pub(super) why: Option<Why>,
@@ -267,6 +268,7 @@ impl TcpStats {
             asked: self.clock.now(),
             touched: self.clock.now(),
             bytes: [0; 2],
+            meter: RateMeter::default(),
             tries: 0,
             why: None,
             table_position: TablePosition { row: 0, generation: 0 },
@@ -388,6 +390,7 @@ impl TcpStats {
         }
         session.bytes[from.index()] += bytes;
         session.touched = self.clock.now();
+        session.meter.add(session.touched.millis(), from.share(bytes));
         self.counters.relayed(&session.listener, from, bytes);
         self.trace_relayed(session, from, bytes);
         if let Some(endpoint) = &session.endpoint {

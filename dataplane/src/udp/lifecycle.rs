@@ -14,6 +14,8 @@ use guideway_plan::trace::Step as TraceStep;
 
 use super::{Arrival, Flows};
 use crate::admission::flow::FlowGuard;
+use guideway_plan::session::RateMeter;
+
 use crate::core::close_reason::CloseReason;
 use crate::core::desired_pins::PROVEN;
 use crate::core::drops::DropReason;
@@ -125,7 +127,7 @@ impl Flows {
     fn account_arrival(&mut self, arrival: &Arrival, key: Key) -> Option<Key> {
         let record = self.state.records.get_mut(key)?;
         record.pin_serial = self.state.shared.pin_serial.load(Ordering::Acquire);
-        record.bytes[Side::Client.index()] += arrival.range.len() as u64;
+        record.count_bytes(Side::Client, arrival.range.len(), self.state.clock.now());
         self.state
             .stats
             .relayed_at(&record.endpoint, Side::Client, arrival.range.len());
@@ -326,6 +328,7 @@ impl Flows {
             opened: now,
             response_us: None,
             bytes: [arrival.range.len() as u64, 0],
+            meter: RateMeter::with_first(self.state.clock.now().millis(), arrival.range.len() as u64),
             no_gso: [false; 2],
             gso_verified: [0; 2],
             has_gro: false,

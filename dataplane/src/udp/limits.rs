@@ -144,7 +144,7 @@ impl Record {
                 false => Step::Forwarded,
             }
         });
-        self.bytes[Side::Endpoint.index()] += bytes as u64;
+        self.count_bytes(Side::Endpoint, bytes, stats.now());
         stats.relayed_at(&self.endpoint, Side::Endpoint, bytes);
         stats.received(&self.listener_state, Side::Endpoint, datagrams, bytes);
     }

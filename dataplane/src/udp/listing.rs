@@ -52,6 +52,7 @@ impl Listing<'_> {
             age: self.state.clock.now().since(record.opened),
             idle: self.state.clock.now().since(record.flow.touched()),
             bytes: record.bytes,
+            rates: record.meter.rates(self.state.clock.now().millis()),
             packets: record.flow.datagrams(),
             handover: record.handover().map(|handover| handover.status),
             is_answered: false,

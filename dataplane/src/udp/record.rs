@@ -4,13 +4,14 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 
 use guideway_plan::plan::ClientPrefix;
-use guideway_plan::session::{Performance, TablePosition};
+use guideway_plan::session::{Performance, RateMeter, TablePosition};
 
 use crate::admission::flow::FlowGuard;
 use crate::core::flow::Flow;
 use crate::core::flow_id::FlowId;
 use crate::core::retry_buffer::Last;
 use crate::core::selection::Attempt;
+use crate::core::session::Side;
 use crate::core::slab::{Key, Slab};
 use crate::core::time::Micros;
 use crate::core::wheel::{Link, Links};
@@ -21,7 +22,7 @@ use crate::udp::listener_socket::UdpListenerState;
 use crate::udp::proxy_outbound::ProxyHeader;
 use crate::udp::quic::QuicFlow;
 
-/// One flow: at most 264 bytes, see the test.
+/// One flow: at most 288 bytes, see the test.
 #[derive(Debug)]
 pub(super) struct Record {
     pub(super) id: FlowId,
@@ -45,6 +46,7 @@ pub(super) struct Record {
     pub(super) response_us: Option<std::num::NonZeroU32>,
     /// Bytes received from the client and from the endpoint.
     pub(super) bytes: [u64; 2],
+    pub(super) meter: RateMeter,
     /// Whether GSO is disabled toward the client and toward the endpoint.
     pub(super) no_gso: [bool; 2],
     /// The largest GSO segment size that the kernel has accepted through io_uring, per side.
@@ -82,6 +84,13 @@ pub(super) enum Pin {
 }
 
 impl Record {
+    pub(super) fn count_bytes(&mut self, from: Side, bytes: usize, now: Micros) {
+        if bytes > 0 {
+            self.bytes[from.index()] += bytes as u64;
+            self.meter.add(now.millis(), from.share(bytes as u64));
+        }
+    }
+
     pub(super) fn performance(&self) -> Performance {
         Performance {
             response_us: self.response_us.map(std::num::NonZeroU32::get),
@@ -101,8 +110,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flow_record_fits_264_bytes() {
+    fn flow_record_fits_288_bytes() {
         let size = size_of::<Record>();
-        assert!(size <= 264, "a flow record has grown to {size} bytes");
+        assert!(size <= 288, "a flow record has grown to {size} bytes");
     }
 }

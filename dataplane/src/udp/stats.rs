@@ -70,6 +70,10 @@ impl UdpStats {
         }
     }
 
+    pub(super) fn now(&self) -> Micros {
+        self.clock.now()
+    }
+
     pub(super) fn attempted(&mut self, listener_state: &UdpListenerState, endpoint: &Rc<EndpointCounters>, number: u8) {
         if number > 1 {
             self.counters.redispatched(&listener_state.base.counters);

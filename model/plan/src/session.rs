@@ -3,9 +3,11 @@
 pub(crate) mod address_match;
 mod events;
 mod filter;
+mod groups;
 mod handover;
 mod performance;
 mod query;
+mod rate_meter;
 mod sort;
 mod uid;
 
@@ -25,9 +27,11 @@ use crate::plan::{ListenerName, Why};
 pub use self::address_match::ServerMatch;
 pub use self::events::{InvalidCursor, SessionEvent, SessionEventQuery, SessionEvents, WatchCursor, WatchCursors};
 pub use self::filter::SessionFilter;
+pub use self::groups::{GroupBuilder, GroupField, GroupKey, GroupPage, GroupQuery, GroupRank, GroupSums};
 pub use self::handover::{Handover, HandoverFailure};
 pub use self::performance::Performance;
 pub use self::query::{NamedSession, PageBuilder, Position, SessionPage, SessionQuery};
+pub use self::rate_meter::RateMeter;
 pub use self::sort::{SessionSort, SortKey, SortValue};
 pub use self::uid::{NoSessionUid, SessionUid};
 pub use guideway_resources::network::Network;
@@ -137,6 +141,9 @@ pub struct SessionRow {
     pub idle: Duration,
     /// Bytes received from the client and from the endpoint.
     pub bytes: [u64; 2],
+    /// The same per second, from the session's [`RateMeter`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub rates: [u64; 2],
     /// Datagrams or TCP segments (including empty ones) received from the client and from the endpoint. TCP reports 0
     /// in bulk listings.
     pub packets: [u64; 2],

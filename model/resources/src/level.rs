@@ -152,3 +152,6 @@ pub const WHOLE_PEM_FILES: u32 = 12;
 
 /// Introduced typed messages and receipts in the replication stream of forwarded flows.
 pub const FLOW_RECEIPTS: u32 = 12;
+
+/// Nodes sum their sessions in groups.
+pub const SESSION_GROUPS: u32 = 12;

@@ -72,6 +72,7 @@ pub use self::acme::AcmeObstacle;
 pub use self::apply::{BUILT_IN_CLASS, DEFAULT_NAMESPACE};
 pub use self::changes::{Change, ChangeKind, ChangesExpired};
 pub use self::events::{Event, Happening, Renaming, Sighting};
+pub use self::exposure::allowed::Allowed;
 pub use self::failback::DueFailback;
 pub use self::health::{FirstCheck, Verdict, Vote};
 pub use self::join_tokens::JoinTokenRecord;

@@ -39,6 +39,9 @@ pub struct About {
     pub name: String,
     /// The object's UID.
     pub uid: Uid,
+    /// Describes an object that users do not know by its name, such as `the ban of 192.0.2.7`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub description: Option<String>,
 }
 
 /// A user's action.
@@ -173,6 +176,7 @@ mod tests {
             namespace: "default".to_owned(),
             name: name.to_owned(),
             uid: Uid(format!("uid-{name}")),
+            description: None,
         }
     }
 

@@ -396,7 +396,7 @@ async fn execute(command: Command, binary: &dyn Binary) -> Result<(), Failure> {
         }
         Command::Remove(args) => remove(args).await,
         Command::Objects(task) => objects::execute(task).await,
-        Command::Maintenance(task) => maintenance::execute(task).await,
+        Command::Maintenance(task) => Box::pin(maintenance::execute(task)).await,
         Command::History(task) => history::execute(task).await,
         Command::Import { task } => import::execute(task),
         Command::Cluster { task } => cluster::execute(task).await,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use guideway_consensus::Consensus;
 use guideway_plan::NodeId;
+use guideway_state::state::Applied;
 
 use super::{RpcRequest, RpcResponse, encode};
 
@@ -74,9 +75,12 @@ impl RpcClient {
         requests: Vec<(NodeId, RpcRequest)>,
         read: impl Fn(RpcResponse) -> Option<A> + Copy,
     ) -> FanOut<A> {
-        let calls = requests
-            .iter()
-            .map(|(node, request)| self.call_peer(*node, request, read));
+        let calls = requests.iter().map(async |(node, request)| {
+            tokio::select! {
+                response = self.call_peer(*node, request, read) => response,
+                () = self.marked_down(*node) => None,
+            }
+        });
         let mut results = FanOut {
             responses: Vec::new(),
             silent: Vec::new(),
@@ -89,6 +93,16 @@ impl RpcClient {
             }
         }
         results
+    }
+
+    /// Resolves when a node that is live now is marked down, which is long before a call to it would time out.
+    async fn marked_down(&self, node: NodeId) {
+        let mut applied = self.consensus.watch();
+        let is_live = |applied: &Applied| applied.state.node(node).is_some_and(|record| record.live);
+        let was_live = is_live(&applied.borrow());
+        if !was_live || applied.wait_for(|applied| !is_live(applied)).await.is_err() {
+            std::future::pending::<()>().await;
+        }
     }
 
     /// Sends the same request to every live node.

@@ -172,6 +172,11 @@ impl RpcServer {
                 super::timed_pages::page(data_plane, &query, (data_path.node(), self.incarnation))
                     .map(RpcResponse::TimedSessions)
             }
+            RpcRequest::SessionGroups(query) => {
+                let mut groups = query.builder();
+                let silent = data_plane.visit_sessions(|row| groups.add(data_path.node(), &row));
+                (silent == 0).then(|| RpcResponse::SessionGroups(groups.finish()))
+            }
             RpcRequest::SessionEvents(query) if query.after.incarnation == self.incarnation => {
                 Some(RpcResponse::SessionEvents(self.events.since(data_plane, &query)))
             }

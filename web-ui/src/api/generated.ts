@@ -6212,7 +6212,7 @@ export interface components {
                 };
                 /** @description Why the session was closed. Only in the DELETED event of a watch. */
                 closeReason?: string;
-                /** @description Throughput during the two seconds for which a get waits. Omitted in lists and watches, and with `?rates=false`. */
+                /** @description Throughput during the last two seconds. A get measures packets too, and waits that long unless it has `?rates=false`. */
                 rates?: {
                     /**
                      * Format: int64
@@ -6396,7 +6396,7 @@ export interface components {
             kind?: string;
             /** @description Standard object metadata. */
             metadata?: components["schemas"]["dev.guideway.v1alpha1.ObjectMeta"];
-            /** @description The values of the `groupBy` fields. Sessions are also grouped by namespace. */
+            /** @description The values of the `groupBy` fields. Sessions are also grouped by namespace, unless `acrossNamespaces` is set. */
             spec?: {
                 /** @description IP address of the client. */
                 client?: string;
@@ -6414,7 +6414,7 @@ export interface components {
                 /** @description address:port of the endpoint; absent until one is selected. */
                 endpoint?: string;
             };
-            /** @description Totals of the sessions that were active when the sample was taken. */
+            /** @description Totals of the active sessions. */
             status?: {
                 /**
                  * Format: int64
@@ -6445,7 +6445,7 @@ export interface components {
                     bytesFromEndpoint?: number;
                     /**
                      * Format: int64
-                     * @description Measurement interval, in milliseconds; absent in the first sample. A session without an earlier sample counts with its mean throughput since it was accepted.
+                     * @description Approximate measurement interval, in milliseconds.
                      */
                     measuredMilliseconds?: number;
                 };
@@ -6520,6 +6520,8 @@ export interface components {
                 endpoints?: {
                     /** @description address:port of the endpoint. */
                     endpoint?: string;
+                    /** @description Name of the endpoint's server, if it has one. */
+                    server?: string;
                     /** @description The object that defines the endpoint. */
                     origin?: string;
                     /**
@@ -7497,7 +7499,7 @@ export interface components {
                 continue?: string;
             };
         };
-        /** @description The settings in force for one object. Its name is the object's kind in lower case, a dot and its name, such as `tcproute.db`. The kind is Gateway, ListenerSet, a route or ExposedService. */
+        /** @description The settings in force for one object. Its name is the object's kind in lower case, a dot and its name, such as `tcproute.db`. The kind is Gateway, ListenerSet, a route, ExposedService or Namespace. */
         "dev.guideway.v1alpha1.EffectivePolicy": {
             /** @description Group and version of the object's schema. */
             apiVersion?: string;
@@ -7520,6 +7522,23 @@ export interface components {
                     /** @description The listeners, or the routes and their backends, on which it is in force. */
                     appliesTo?: string[];
                 }[];
+                /** @description Only for a Namespace that has ExposurePolicies: what they allow together. */
+                allowed?: {
+                    /** @description Ports, and ranges such as `8000-8999`. */
+                    ports?: string[];
+                    /** @description Addresses, ranges and CIDRs that a service may name. */
+                    addresses?: string[];
+                    /** @description The IPAddressPools that a service may name. */
+                    addressPools?: string[];
+                    /** @description Whether a service must name an address or a pool. */
+                    needsAddress?: boolean;
+                    /** @description Hostnames and wildcards. */
+                    hostnames?: string[];
+                    /** @description Addresses, ranges and CIDRs of endpoints. */
+                    endpointAddresses?: string[];
+                    /** @description Forwarding modes. */
+                    forwardingModes?: ("Proxy" | "NAT" | "DirectReturn" | "Auto")[];
+                };
             };
         };
         /** @description Something that is wrong now. `guideway status` and the dashboard show this list. */

@@ -6,6 +6,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::Response;
@@ -18,7 +19,7 @@ use crate::auth::authorization::WatchAuthorization;
 use crate::catalog::{Computed, Verb};
 use crate::context::Server;
 use crate::context::pollers::{Poll, Poller};
-use crate::context::pollers::{intervals, next_after, object_key};
+use crate::context::pollers::{next_after, object_key, period};
 use crate::http::limits::Permit;
 use crate::http::metrics::WatchCount;
 use crate::http::query::{Freshness, Parameters, WatchStart};
@@ -50,8 +51,17 @@ impl Poller {
         let named = listing.items.into_iter().map(|object| (object_key(&object), object));
         let wanted = |(_, name): &(String, String)| self.target.name.as_ref().is_none_or(|wanted| wanted == name);
         let objects = named.filter(|(key, _)| wanted(key)).collect();
-        let poll = Arc::new(Poll { objects, warnings });
-        let due = next_after(now, self.epoch, server.limits.look_interval * intervals(self.source));
+        let took = now.elapsed();
+        // One slow poll, as at the loss of a node, does not delay the next.
+        let cost = last
+            .as_ref()
+            .map_or(Duration::ZERO, |(earlier, _)| earlier.took.min(took));
+        let poll = Arc::new(Poll {
+            objects,
+            warnings,
+            took,
+        });
+        let due = next_after(now, self.epoch, period(self.source, server.limits.look_interval, cost));
         *last = Some((Arc::clone(&poll), due));
         Ok((poll, due))
     }

@@ -85,6 +85,7 @@ impl Shares {
     pub(super) fn into_status(self, pool: &Pool, generation: u64, prepared_generation: Option<u64>) -> PoolStatus {
         let endpoints = self.endpoints.into_iter().map(|(endpoint, share)| PoolEndpoint {
             endpoint,
+            server: None,
             origin: share.origin,
             standing: share.standing.map(EndpointState::from),
             rows: share.rows,

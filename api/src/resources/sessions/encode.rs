@@ -3,7 +3,7 @@
 use guideway_plan::Plan;
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::Why;
-use guideway_plan::session::{SessionDetail, SessionId, SessionRow};
+use guideway_plan::session::{RateMeter, SessionDetail, SessionId, SessionRow};
 use guideway_resources::meta::Timestamp;
 use guideway_resources::resource::ForwardingMode;
 use guideway_state::State;
@@ -19,6 +19,9 @@ use crate::resources::types::session::{
 };
 use crate::resources::types::{self, ListenerRef, Metadata};
 
+/// About the time that the nodes' rates cover.
+pub(super) const RATE_SPAN_MS: u64 = RateMeter::SPAN.as_secs() * 1000;
+
 /// A session as lists show it.
 pub(super) fn row(state: &State, target: &Target, id: SessionId, row: &SessionRow) -> Value {
     object(state, target, id, row, status(row))
@@ -29,6 +32,7 @@ pub(super) fn closed(state: &State, target: &Target, id: SessionId, row: &Sessio
     let status = SessionStatus {
         state: SessionPhase::Closed,
         close_reason: Some(reason),
+        rates: None,
         ..status(row)
     };
     object(state, target, id, row, status)
@@ -46,13 +50,14 @@ pub(super) fn detail(
         choice::add_details(choice, state, plan, detail, reason);
     }
     let packets = has_packets(&detail.row);
-    status.rates = detail.rates.map(|rates| SessionRates {
+    let measured = detail.rates.map(|rates| SessionRates {
         bytes_from_client: rates.bytes[0],
         bytes_from_endpoint: rates.bytes[1],
         measured_milliseconds: u64::try_from(rates.over.as_millis()).unwrap_or(u64::MAX),
         packets_from_client: packets.then_some(rates.packets[0]),
         packets_from_endpoint: packets.then_some(rates.packets[1]),
     });
+    status.rates = measured.or(status.rates);
     status.performance = types::performance::SessionPerformance::of(detail.performance);
     status.dialled_address = detail.local;
     status.source_address = detail.source;
@@ -131,7 +136,13 @@ fn status(row: &SessionRow) -> SessionStatus {
         }),
         survival: None,
         close_reason: None,
-        rates: None,
+        rates: Some(SessionRates {
+            bytes_from_client: row.rates[0],
+            bytes_from_endpoint: row.rates[1],
+            measured_milliseconds: RATE_SPAN_MS,
+            packets_from_client: None,
+            packets_from_endpoint: None,
+        }),
         dialled_address: None,
         source_address: row.source,
         client_certificate: None,

@@ -1,39 +1,29 @@
-//! `SessionGroup` of `guideway.dev/v1alpha1`: the cluster's active sessions, aggregated by common fields.
-
-use std::collections::BTreeMap;
+//! `SessionGroup` of `guideway.dev/v1alpha1`: the cluster's active sessions, aggregated by common fields. Each node sums its own.
 
 use guideway_plan::NodeId;
-use guideway_plan::node::Protocol;
+use guideway_plan::session::{GroupField, GroupKey, GroupPage, GroupQuery, GroupRank, GroupSums};
+use guideway_resources::level;
 use guideway_state::State;
 use serde_json::Value;
 
+use super::encode::RATE_SPAN_MS;
 use super::query::SessionSelection;
 use crate::context::Server;
-use crate::context::session_cache::{self, SessionSample, SessionSnapshot};
-use crate::http::blocking::blocking;
-use crate::http::names::{node_name, protocol_name};
+use crate::http::names::{MISSING, node_name, protocol_name};
 use crate::http::query::{Freshness, Parameters};
 use crate::http::status::Status;
+use crate::ports::{Cluster, FoundGroups};
 use crate::request::target::Target;
 use crate::resources::computed::Listing;
 use crate::resources::types::session_group::{GroupBody, GroupRates, GroupSpec, GroupStatus};
-use crate::resources::types::{self, Metadata, TransportProtocol};
+use crate::resources::types::{self, Metadata};
 
 /// The default `groupBy`.
 const DEFAULT: &str = "route,endpoint";
-/// Maximum groups in a response. Those with the lowest throughput are omitted.
+/// Maximum groups in a response. The last of the ranking are omitted.
 const MAX_GROUPS: usize = 1000;
-
-/// A field that sessions can be grouped by.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum GroupField {
-    Client,
-    Endpoint,
-    Listener,
-    Node,
-    Protocol,
-    Route,
-}
+/// Maximum groups from one node. A group that is not among these on any node is taken not to be among the first of the cluster.
+const MAX_CANDIDATES: usize = 2 * MAX_GROUPS;
 
 const ALL: [(&str, GroupField); 6] = [
     ("client", GroupField::Client),
@@ -44,49 +34,89 @@ const ALL: [(&str, GroupField); 6] = [
     ("route", GroupField::Route),
 ];
 
-/// Sums of one group.
-#[derive(Clone, Copy, Debug, Default)]
-struct Sums {
-    sessions: u64,
-    bytes: [u64; 2],
-    rates: [u64; 2],
-}
-
 /// The groups of the sessions that are selected.
 pub(crate) async fn find(server: &Server, target: &Target, parameters: &Parameters) -> Result<Listing, Status> {
-    let by = read(parameters.get("groupBy").unwrap_or(DEFAULT))?;
-    let limit = parameters.limit()?.unwrap_or(MAX_GROUPS).min(MAX_GROUPS);
+    let mut by = read(parameters.get("groupBy").unwrap_or(DEFAULT))?;
+    if target.namespace.is_some() || !parameters.flag("acrossNamespaces")? {
+        by.push(GroupField::Namespace);
+    }
     let state = server.state(Freshness::Local).await?;
     let selection = SessionSelection::read(&state, parameters, target, MAX_GROUPS)?;
-    let by_sessions = match parameters.get("rankBy") {
-        None | Some("throughput") => false,
-        Some("sessions") => true,
+    let (rank, lower) = match parameters.get("rankBy") {
+        None | Some("throughput") => (GroupRank::Throughput, "lower throughput"),
+        Some("sessions") => (GroupRank::Sessions, "fewer sessions"),
         Some(_) => return Err(Status::bad_request("rankBy: must be throughput or sessions")),
     };
-    let snapshot = server.session_cache.snapshot(&server.cluster).await;
-    let mut warnings = session_cache::missing(&state, &snapshot);
-    let target = target.clone();
-    let found = blocking(move || {
-        let mut groups = grouped(&state, &snapshot, &selection, &by);
-        if by_sessions {
-            groups.sort_by_key(|group| std::cmp::Reverse(group.sums.sessions));
-        }
-        let left = groups.len().saturating_sub(limit);
-        let shown = groups.into_iter().take(limit);
-        let items: Vec<Value> = shown.map(|group| encode(&target, &snapshot, group)).collect();
-        (items, left)
-    });
-    let (items, left) = found.await?;
-    if left > 0 && !by_sessions {
+    let query = GroupQuery {
+        filter: selection.filter_in(&state),
+        by,
+        rank,
+        limit: parameters.limit()?.unwrap_or(MAX_GROUPS).min(MAX_GROUPS),
+        only: None,
+    };
+    let (page, silent) = match selection.is_filter_only() && state.level() >= level::SESSION_GROUPS {
+        true => from_nodes(&*server.cluster, &query).await,
+        false => from_list(&*server.cluster, &state, &query, selection.clone()).await,
+    };
+    let mut warnings = Vec::from_iter(selection.missing_nodes(&state, &silent, MISSING));
+    // The end of the list is no news to a caller that has set its length.
+    if page.left > 0 && query.limit == MAX_GROUPS {
         warnings.push(format!(
-            "{left} more groups with lower throughput are not shown: group by fewer fields, or use a selector"
+            "at least {} more groups with {lower} are not shown: group by fewer fields, or use a selector",
+            page.left
         ));
     }
+    let groups = page.groups.iter();
     Ok(Listing {
-        items,
+        items: groups
+            .map(|(key, sums)| encode(&state, target, &query.by, key, sums))
+            .collect(),
         warnings,
         next: None,
     })
+}
+
+/// Returns the ranking, and the nodes that did not respond.
+async fn from_nodes(cluster: &dyn Cluster, query: &GroupQuery) -> (GroupPage, Vec<NodeId>) {
+    let candidates = GroupQuery {
+        limit: MAX_CANDIDATES,
+        ..query.clone()
+    };
+    let FoundGroups { pages, mut silent } = cluster.session_groups(candidates).await;
+    let is_spread = pages.iter().filter(|page| !page.groups.is_empty()).count() > 1;
+    let is_cut = pages.iter().any(|page| page.left > 0);
+    let mut page = query.merge(pages);
+    if is_spread && is_cut {
+        // A node may have left out its share of a leading group.
+        let leading = GroupQuery {
+            only: Some(page.groups.iter().map(|(key, _)| key.clone()).collect()),
+            ..query.clone()
+        };
+        let found = cluster.session_groups(leading).await;
+        page.groups = query.merge(found.pages).groups;
+        silent.extend(found.silent);
+    }
+    (page, silent)
+}
+
+/// The same from the list of all selected sessions.
+async fn from_list(
+    cluster: &dyn Cluster,
+    state: &State,
+    query: &GroupQuery,
+    selection: SessionSelection,
+) -> (GroupPage, Vec<NodeId>) {
+    let (mut selection, mut groups, mut silent) = (selection.whole(), query.builder(), Vec::new());
+    loop {
+        let mut found = selection.page(cluster, state).await;
+        silent.append(&mut found.silent);
+        for session in &found.page.sessions {
+            groups.add(session.id.node, &session.row);
+        }
+        if !selection.advance(&found.page) {
+            return (groups.finish(), silent);
+        }
+    }
 }
 
 fn read(text: &str) -> Result<Vec<GroupField>, Status> {
@@ -110,100 +140,44 @@ fn read(text: &str) -> Result<Vec<GroupField>, Status> {
     Ok(by)
 }
 
-/// A namespace, and the values that the sessions of a group have in common.
-type Key = (String, Vec<String>);
-
-/// A group's field values and totals.
-struct Group {
-    namespace: String,
-    values: Vec<(GroupField, String)>,
-    sums: Sums,
-}
-
-fn grouped(state: &State, snapshot: &SessionSnapshot, selection: &SessionSelection, by: &[GroupField]) -> Vec<Group> {
-    let mut groups: BTreeMap<Key, Sums> = BTreeMap::new();
-    let mut nodes: BTreeMap<NodeId, String> = BTreeMap::new();
-    let filter = selection.filter_in(state);
-    for sample in &snapshot.sessions {
-        let id = sample.id.node;
-        let node = nodes.entry(id).or_insert_with(|| node_name(state, id));
-        if !filter.wants_node(id, node) || !filter.matches(&sample.row) || !selection.selects(sample.id) {
-            continue;
-        }
-        let values = by.iter().map(|field| value(*field, sample, node)).collect();
-        let sums = groups.entry((sample.row.namespace().to_owned(), values)).or_default();
-        sums.sessions += 1;
-        for side in [0, 1] {
-            sums.bytes[side] = sums.bytes[side].saturating_add(sample.row.bytes[side]);
-            sums.rates[side] = sums.rates[side].saturating_add(sample.rates[side]);
-        }
-    }
-    let mut groups: Vec<Group> = groups
-        .into_iter()
-        .map(|((namespace, values), sums)| Group {
-            namespace,
-            values: by.iter().copied().zip(values).collect(),
-            sums,
-        })
-        .collect();
-    groups.sort_by_key(|group| {
-        let throughput = group.sums.rates[0].saturating_add(group.sums.rates[1]);
-        std::cmp::Reverse((throughput, group.sums.sessions))
+fn encode(state: &State, target: &Target, by: &[GroupField], key: &GroupKey, sums: &GroupSums) -> Value {
+    let spec = GroupSpec {
+        client: key.client.map(|client| client.to_string()),
+        listener: (key.listener.as_ref()).map(|name| format!("{}/{}/{}", name.namespace, name.gateway, name.listener)),
+        node: key.node.map(|node| node_name(state, node)),
+        protocol: key.protocol.map(Into::into),
+        route: (key.route.as_deref().map(str::to_owned)).filter(|route| !route.is_empty()),
+        endpoint: key.endpoint.map(|endpoint| endpoint.to_string()),
+    };
+    let values = by.iter().filter_map(|field| {
+        let value = match field {
+            GroupField::Namespace => return None,
+            GroupField::Client => spec.client.as_deref(),
+            GroupField::Endpoint => spec.endpoint.as_deref(),
+            GroupField::Listener => spec.listener.as_deref(),
+            GroupField::Node => spec.node.as_deref(),
+            GroupField::Protocol => key.protocol.map(protocol_name),
+            GroupField::Route => spec.route.as_deref(),
+        };
+        Some(value.unwrap_or_default())
     });
-    groups
-}
-
-fn value(field: GroupField, sample: &SessionSample, node: &str) -> String {
-    let row = &sample.row;
-    match field {
-        GroupField::Client => row.client.ip().to_string(),
-        GroupField::Endpoint => row.endpoint.map(|endpoint| endpoint.to_string()).unwrap_or_default(),
-        GroupField::Listener => format!(
-            "{}/{}/{}",
-            row.listener.namespace, row.listener.gateway, row.listener.listener
-        ),
-        GroupField::Node => node.to_owned(),
-        GroupField::Protocol => protocol_name(row.id.protocol).to_owned(),
-        GroupField::Route => row.route.to_string(),
-    }
-}
-
-fn encode(target: &Target, snapshot: &SessionSnapshot, group: Group) -> Value {
-    let mut spec = GroupSpec::default();
-    let mut name = Vec::new();
-    for (field, value) in group.values {
-        name.push(value.clone());
-        if value.is_empty() {
-            continue;
-        }
-        match field {
-            GroupField::Client => spec.client = Some(value),
-            GroupField::Endpoint => spec.endpoint = Some(value),
-            GroupField::Listener => spec.listener = Some(value),
-            GroupField::Node => spec.node = Some(value),
-            GroupField::Protocol => {
-                let mut protocols = [Protocol::Tcp, Protocol::Udp].into_iter();
-                let protocol = protocols.find(|protocol| protocol_name(*protocol) == value);
-                spec.protocol = protocol.map(TransportProtocol::from);
-            }
-            GroupField::Route => spec.route = Some(value),
-        }
-    }
-    let name = name.join(" ");
+    let name = Vec::from_iter(values).join(" ");
     let status = GroupStatus {
-        sessions: group.sums.sessions,
-        bytes_from_client: group.sums.bytes[0],
-        bytes_from_endpoint: group.sums.bytes[1],
+        sessions: sums.sessions,
+        bytes_from_client: sums.bytes[0],
+        bytes_from_endpoint: sums.bytes[1],
         rates: GroupRates {
-            bytes_from_client: group.sums.rates[0],
-            bytes_from_endpoint: group.sums.rates[1],
-            measured_milliseconds: snapshot
-                .rate_window
-                .map(|over| u64::try_from(over.as_millis()).unwrap_or(u64::MAX)),
+            bytes_from_client: sums.rates[0],
+            bytes_from_endpoint: sums.rates[1],
+            measured_milliseconds: RATE_SPAN_MS,
         },
     };
-    let uid = format!("sessiongroup-{}/{name}", group.namespace);
-    let metadata = Metadata::namespaced(&group.namespace, name, uid);
+    let metadata = Metadata {
+        uid: format!("sessiongroup-{}/{name}", key.namespace.as_deref().unwrap_or_default()),
+        name,
+        namespace: key.namespace.clone(),
+        ..Metadata::default()
+    };
     types::object(target, metadata, GroupBody { spec, status })
 }
 

@@ -9,7 +9,7 @@ use guideway_state::State;
 
 use super::{encode, token};
 use crate::catalog::selector::{FieldTerm, split_unescaped, terms};
-use crate::http::names::node_name;
+use crate::http::names::{node_name, unresponsive_warning_among};
 use crate::http::query::Parameters;
 use crate::http::status::Status;
 use crate::ports::{Cluster, FoundSessions, NodeSilent};
@@ -190,6 +190,42 @@ impl SessionSelection {
         };
         found.page.sessions.retain(|session| self.selects(session.id));
         found
+    }
+
+    /// Fetches the page that begins after so many sessions. Up to [`SessionQuery::MOST`] in all, it is from a single scan.
+    pub(super) async fn page_after(&self, mut skipped: usize, cluster: &dyn Cluster, state: &State) -> FoundSessions {
+        let (mut selection, mut silent) = (self.clone(), Vec::new());
+        loop {
+            let is_last = skipped == 0 || skipped + self.query.limit <= SessionQuery::MOST;
+            selection.query.limit = match is_last {
+                true => skipped + self.query.limit,
+                false => skipped.min(SessionQuery::MOST),
+            };
+            let mut found = selection.page(cluster, state).await;
+            let dropped = found.page.sessions.drain(..skipped.min(found.page.sessions.len()));
+            skipped -= dropped.count();
+            silent.append(&mut found.silent);
+            if is_last || !selection.advance(&found.page) {
+                return FoundSessions { silent, ..found };
+            }
+        }
+    }
+
+    /// The warning about the selected nodes that an answer lacks.
+    pub(super) fn missing_nodes(&self, state: &State, silent: &[NodeId], consequence: &str) -> Option<String> {
+        let is_wanted = |node, name: &str| self.query.filter.wants_node(node, name);
+        unresponsive_warning_among(state, silent, is_wanted, consequence)
+    }
+
+    /// Whether the nodes can apply all of the selection by themselves.
+    pub(super) fn is_filter_only(&self) -> bool {
+        self.names.is_empty() && !self.matches_nothing
+    }
+
+    /// The selection from its start, in the largest pages.
+    pub(super) fn whole(mut self) -> SessionSelection {
+        (self.query.limit, self.query.after) = (SessionQuery::MOST, None);
+        self
     }
 
     fn one(&self, state: &State, id: SessionId, found: Result<Option<SessionDetail>, NodeSilent>) -> FoundSessions {

@@ -98,6 +98,10 @@ impl<P: Peers> Step<'_, P> {
             // The answer has passed the other node.
             self.flow.flags &= !(flag::STRAY_SYN | flag::SECOND_STRAY_SYN);
         }
+        // A claimant also gains what the earlier carrier counted long ago.
+        if self.life.may_close(self.now, self.peers) {
+            self.measure(gained);
+        }
         let has_lost_flow = self.follow_claim(remote);
         if own.has(flag::HALF_OPEN) && !remote.has(flag::HALF_OPEN) {
             self.flow.flags &= !(flag::HALF_OPEN | flag::UNVERIFIED_ACK);

@@ -105,14 +105,14 @@ impl<P: Peers> Step<'_, P> {
             Listing::Unlisted if is_established && is_carried => self.resume(),
             Listing::New | Listing::Unlisted | Listing::Listed => {}
         }
-        let new_bytes =
-            [FROM_CLIENT, FROM_ENDPOINT].map(|side| self.flow.bytes[side].saturating_sub(self.life.accounted[side]));
+        let new_bytes = self.life.new_bytes(self.flow);
+        self.measure(new_bytes);
         if new_bytes != [0; 2] {
             self.life.accounted = [FROM_CLIENT, FROM_ENDPOINT].map(|side| self.life.accounted[side] + new_bytes[side]);
             self.report(Event::Transferred(new_bytes));
         }
         if !is_carried && self.life.listing == Listing::Listed {
-            self.life.listing = Listing::Unlisted;
+            (self.life.listing, self.life.meter) = (Listing::Unlisted, None);
             self.report(Event::Released);
         }
         // Passive health checks hear of a refusal, and of a reply through another node.

@@ -220,6 +220,7 @@ impl Flows {
             opened: Micros(saved.opened),
             response_us: None,
             bytes: saved.bytes,
+            meter: Default::default(),
             no_gso: saved.no_gso,
             gso_verified: [0; 2],
             has_gro: saved.has_gro,

@@ -218,7 +218,7 @@ impl Record {
             self.flow.count_forwarded(requests, now);
             self.pin_serial = shared.pin_serial.load(Ordering::Acquire);
         }
-        self.bytes[Side::Client.index()] += bytes[Side::Client.index()];
+        self.count_bytes(Side::Client, request_bytes, now);
         stats.relayed_at(&self.endpoint, Side::Client, request_bytes);
         stats.received(&self.listener_state, Side::Client, requests, request_bytes);
         let step = match replies {

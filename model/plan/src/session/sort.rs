@@ -29,7 +29,7 @@ pub enum SortKey {
     Idle,
     /// Total bytes in both directions.
     Bytes,
-    /// Mean bytes per second since accept.
+    /// The current bytes per second in both directions.
     Rate,
     /// Address and port of the client.
     Client,
@@ -86,7 +86,7 @@ impl SessionSort {
             SortKey::Age => SortValue::Time(row.age),
             SortKey::Idle => SortValue::Time(row.idle),
             SortKey::Bytes => SortValue::Count(row.total_bytes()),
-            SortKey::Rate => SortValue::Count(row.mean_rate()),
+            SortKey::Rate => SortValue::Count(row.rates[0].saturating_add(row.rates[1])),
             SortKey::Client => SortValue::Address(Some(row.client)),
             SortKey::Endpoint => SortValue::Address(row.endpoint),
         }

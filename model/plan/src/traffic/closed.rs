@@ -135,6 +135,8 @@ pub enum ClosedField {
     Server(ServerMatch),
     /// Any of [`ClosedSession::failed_endpoints`].
     FailedEndpoint(AddressMatch),
+    /// The server of any of them.
+    FailedServer(ServerMatch),
     /// [`ClosedSession::connect_failed`]
     ConnectFailed(bool),
     /// The close reason.
@@ -214,6 +216,9 @@ impl ClosedSession {
                 .endpoint
                 .is_some_and(|endpoint| wanted.matches(self.namespace(), endpoint)),
             ClosedField::FailedEndpoint(wanted) => self.failed_endpoints.iter().any(|one| wanted.matches(*one)),
+            ClosedField::FailedServer(wanted) => {
+                (self.failed_endpoints.iter()).any(|one| wanted.matches(self.namespace(), *one))
+            }
             ClosedField::ConnectFailed(wanted) => self.connect_failed == *wanted,
             ClosedField::Reason(reason) => self.reason == *reason,
             ClosedField::Outcome(outcome) => self.outcome == *outcome,

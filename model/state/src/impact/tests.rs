@@ -77,6 +77,7 @@ fn sessions(plan: &Plan, listener: &str) -> Vec<SessionRow> {
             packets: [0; 2],
             handover: None,
             is_answered: false,
+            rates: [0; 2],
             port: 5432,
             source: None,
         }

@@ -1,5 +1,7 @@
 //! Enforces a namespace's ExposurePolicies when an object is written.
 
+pub(super) mod allowed;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 

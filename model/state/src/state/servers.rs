@@ -112,6 +112,15 @@ impl State {
         all
     }
 
+    /// The `server` names of a route's endpoints, by their addresses.
+    pub fn server_names(&self, route: &ObjectKey) -> BTreeMap<SocketAddr, &str> {
+        let references = self.get(route).and_then(Object::as_route).into_iter();
+        let references = references.flat_map(|route| route.spec.backend_refs());
+        let backends = references.filter_map(|reference| self.get(&backend_key(reference, &route.namespace)?));
+        let endpoints = backends.flat_map(|backend| self.backend_servers(backend));
+        (endpoints.filter_map(|endpoint| Some((endpoint.address, endpoint.name?)))).collect()
+    }
+
     /// The `server` name of an endpoint of the route `namespace/name`. Linear in the route's endpoints.
     pub fn server_name(&self, route: &str, address: SocketAddr) -> Option<&str> {
         let (namespace, name) = route.split_once('/')?;
@@ -139,6 +148,8 @@ impl State {
     /// The endpoints that a server's name stands for in a filter; `None` if no server has it.
     pub fn server_match(&self, namespace: Option<&str>, name: &str) -> Option<ServerMatch> {
         let mut endpoints: BTreeMap<String, BTreeSet<SocketAddr>> = BTreeMap::new();
+        // Tables show an endpoint as `NAME=ADDRESS`.
+        let name = name.rsplit('=').next().unwrap_or(name);
         for endpoint in self.endpoints_of_server(namespace, name) {
             endpoints
                 .entry(endpoint.namespace().to_owned())

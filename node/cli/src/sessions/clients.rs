@@ -1,8 +1,5 @@
 //! Ranks clients by their number of sessions.
 
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
-
 use guideway_client::list::Page;
 use guideway_client::{Client, RequestError};
 use guideway_system::text::columns;
@@ -21,20 +18,23 @@ pub(super) async fn ranking(
     limit: usize,
 ) -> Result<(String, Vec<Value>), RequestError> {
     let groups = collection_of("sessiongroups", filter.namespace.as_deref());
-    let path = filter.query(&groups, &[("groupBy", "client"), ("rankBy", "sessions")]);
+    let path = filter.query(
+        &groups,
+        &[
+            ("groupBy", "client"),
+            ("rankBy", "sessions"),
+            ("acrossNamespaces", "true"),
+            ("limit", &limit.to_string()),
+        ],
+    );
     let (response, warnings) = client.get_warned(&path).await?;
     warn(&warnings);
-    // A client has a group in each namespace that it uses.
-    let mut clients: BTreeMap<String, (u64, u64)> = BTreeMap::new();
-    for group in serde_json::from_value::<Page<Computed<GroupBody>>>(response)?.items {
+    let groups = serde_json::from_value::<Page<Computed<GroupBody>>>(response)?.items;
+    let clients = Vec::from_iter(groups.into_iter().map(|group| {
         let GroupBody { spec, status } = group.body;
-        let (count, bytes) = clients.entry(spec.client.unwrap_or_default()).or_default();
-        *count += status.sessions;
-        *bytes = (bytes.saturating_add(status.bytes_from_client)).saturating_add(status.bytes_from_endpoint);
-    }
-    let mut clients = Vec::from_iter(clients);
-    clients.sort_by_key(|(_, totals)| Reverse(*totals));
-    clients.truncate(limit);
+        let bytes = status.bytes_from_client.saturating_add(status.bytes_from_endpoint);
+        (spec.client.unwrap_or_default(), (status.sessions, bytes))
+    }));
     let mut rows = vec![["SESSIONS", "BYTES", "CLIENT"].map(str::to_owned)];
     rows.extend(
         clients

@@ -74,12 +74,6 @@ impl Filter {
         self.parameters().is_empty() && self.namespace.is_none()
     }
 
-    /// Sets `max_idle` unless the user has.
-    pub(super) fn with_max_idle(mut self, longest: String) -> Filter {
-        self.max_idle.get_or_insert(longest);
-        self
-    }
-
     /// The request path for `collection`, with the filter and further parameters.
     pub(super) fn query(&self, collection: &str, more: &[(&str, &str)]) -> String {
         let own = self.parameters();

@@ -13,7 +13,7 @@ use super::{SessionsError, warn, write};
 pub(crate) struct Arguments {
     #[command(flatten)]
     filter: Filter,
-    /// Sort by name, age, idle or bytes; prefix with - for descending order
+    /// Sort by name, age, idle, bytes or rate; prefix with - for descending order
     #[arg(long, value_name = "FIELD", default_value = "name", allow_hyphen_values = true)]
     sort: String,
     /// Maximum number of sessions to list

@@ -18,7 +18,7 @@ use super::{SessionsError, size, warn};
 const GROUP: &str = "/apis/guideway.dev/v1alpha1";
 
 /// The API's maximum page size.
-pub(super) const PAGE: usize = 10_000;
+const PAGE: usize = 10_000;
 
 /// The displayed fields of a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,10 +37,12 @@ pub(super) struct Session {
     state: String,
     /// `yes`, or `no` with the reason.
     survives: String,
-    pub(super) age_seconds: u64,
+    age_seconds: u64,
     idle_seconds: u64,
     /// From the client, from the endpoint.
-    pub(super) bytes: [u64; 2],
+    bytes: [u64; 2],
+    /// The same per second.
+    rates: [u64; 2],
     /// False with DirectReturn, whose replies bypass the node.
     sees_replies: bool,
 }
@@ -91,12 +93,12 @@ pub(super) async fn fetch(client: &Client, filter: &Filter, sort: &str, most: us
 
 impl Session {
     /// A row of `top` for JSON and YAML.
-    pub(super) fn busy_item(&self, rates: Option<[u64; 2]>) -> Value {
+    pub(super) fn busy_item(&self) -> Value {
         let from_endpoint = |bytes: [u64; 2]| self.sees_replies.then_some(bytes[1]);
         serde_json::json!({
             "name": self.name, "namespace": self.namespace, "client": self.client, "endpoint": self.endpoint.rsplit('=').next(), "ageSeconds": self.age_seconds,
             "bytesFromClient": self.bytes[0], "bytesFromEndpoint": from_endpoint(self.bytes),
-            "bytesPerSecondFromClient": rates.map(|rates| rates[0]), "bytesPerSecondFromEndpoint": rates.and_then(from_endpoint),
+            "bytesPerSecondFromClient": self.rates[0], "bytesPerSecondFromEndpoint": from_endpoint(self.rates),
         })
     }
 
@@ -131,13 +133,9 @@ impl Session {
             age_seconds: status.age_seconds,
             idle_seconds: status.idle_seconds,
             bytes: [status.bytes_from_client, status.bytes_from_endpoint.unwrap_or(0)],
+            rates: (status.rates).map_or([0; 2], |rates| [rates.bytes_from_client, rates.bytes_from_endpoint]),
             sees_replies: status.bytes_from_endpoint.is_some(),
         })
-    }
-
-    /// Bytes both ways.
-    pub(super) fn total(&self) -> u64 {
-        self.bytes[0].saturating_add(self.bytes[1])
     }
 
     fn reply_cell(&self, figure: String) -> String {
@@ -190,9 +188,9 @@ impl Session {
         ]
     }
 
-    /// The columns of `top`; `rates` is bytes per second in each direction.
-    pub(super) fn busy_cells(&self, rates: Option<[u64; 2]>) -> [String; 8] {
-        let rate = |side: usize| rates.map_or_else(|| "-".to_owned(), |rates| size::bytes(rates[side]));
+    /// The columns of `top`.
+    pub(super) fn busy_cells(&self) -> [String; 8] {
+        let rate = |side: usize| size::bytes(self.rates[side]);
         [
             rate(0),
             self.reply_cell(rate(1)),
@@ -252,7 +250,7 @@ pub(super) mod tests {
             },
             "status": {
                 "state": "Established", "ageSeconds": 599, "idleSeconds": 599,
-                "bytesPerSecond": 0,
+                "bytesPerSecond": 0, "rates": {"bytesFromClient": 1 << 20, "bytesFromEndpoint": 1 << 21, "measuredMilliseconds": 2000},
                 "bytesFromClient": from_client, "bytesFromEndpoint": from_endpoint, "choice": {"reason": "table", "message": ""}
             }
         })).expect("a session")
@@ -262,7 +260,7 @@ pub(super) mod tests {
     fn unknown_reply_bytes_show_as_dash() {
         let direct = with_bytes("direct", 7, None);
         assert_eq!(direct.cells()[6..8], ["7", "-"]);
-        assert_eq!(direct.busy_cells(Some([1, 0]))[..4], ["1", "-", "7", "-"]);
+        assert_eq!(direct.busy_cells()[..4], ["1.0Mi", "-", "7", "-"]);
         assert_eq!(session("proxied", [7, 0]).cells()[6..8], ["7", "0"]);
     }
 

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use guideway_api::ports::{
-    ClosedSessions, FoundEvents, FoundSessions, NodeSilent, SessionImpact, Sessions, TriedChange,
+    ClosedSessions, FoundEvents, FoundGroups, FoundSessions, NodeSilent, SessionImpact, Sessions, TriedChange,
 };
 use guideway_plan::session::{
-    LocalSessionId, Rates, Sampling, SessionDetail, SessionEventQuery, SessionFilter, SessionId, SessionQuery,
-    WatchCursors,
+    GroupQuery, LocalSessionId, Rates, Sampling, SessionDetail, SessionEventQuery, SessionFilter, SessionId,
+    SessionQuery, WatchCursors,
 };
 use guideway_plan::{Incarnation, NodeId, Plan};
 
@@ -80,6 +80,23 @@ impl Sessions for ConsensusCluster {
             FoundSessions {
                 page: query.merge(results.responses.into_iter().map(|(_, page)| page)),
                 silent: [results.silent, paused].concat(),
+            }
+        }
+        .boxed()
+    }
+
+    fn session_groups(&self, query: GroupQuery) -> BoxFuture<'_, FoundGroups> {
+        async move {
+            let wanted = (self.rpc).live_nodes_where(|node, name| query.filter.wants_node(node, name));
+            let requests = (wanted.into_iter()).map(|node| (node, RpcRequest::SessionGroups(query.clone())));
+            let results = self.rpc.call_each(requests.collect(), |response| match response {
+                RpcResponse::SessionGroups(page) => Some(page),
+                _ => None,
+            });
+            let results = results.await;
+            FoundGroups {
+                pages: results.responses.into_iter().map(|(_, page)| page).collect(),
+                silent: results.silent,
             }
         }
         .boxed()

@@ -76,6 +76,7 @@ pub(in crate::engine) fn row(
         age: elapsed(flow.created),
         idle: elapsed(flow.seen),
         bytes: flow.bytes,
+        rates: [0; 2],
         packets: flow.packets,
         handover: None,
         is_answered: is_answered(flow),
@@ -117,7 +118,11 @@ impl FlowTable {
     }
 
     pub(super) fn session_row(&self, inputs: &Inputs, slot: u32, flow: &Flow, now: i64) -> SessionRow {
-        self.handovers.label(self.flow_row(inputs, slot, flow, now), flow)
+        let tracked = self.tracked.get(slot as usize);
+        SessionRow {
+            rates: tracked.map_or([0; 2], |tracked| tracked.life.rates(flow, now)),
+            ..self.handovers.label(self.flow_row(inputs, slot, flow, now), flow)
+        }
     }
 
     fn flow_row(&self, inputs: &Inputs, slot: u32, flow: &Flow, now: i64) -> SessionRow {

@@ -39,6 +39,7 @@ fn row(index: u32) -> SessionRow {
         packets: [0, 0],
         handover: None,
         is_answered: false,
+        rates: [0; 2],
         port: 5432,
         source: None,
     }

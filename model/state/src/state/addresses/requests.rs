@@ -7,6 +7,7 @@ use std::sync::Arc;
 use guideway_resources::generated;
 use guideway_resources::kind::Kind;
 use guideway_resources::level;
+use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::resource::{AddressSharing, Gateway, GatewayAddress, IpAddressPool, IpFamily, PoolPurpose};
 use guideway_status::addresses::usable_value;
@@ -238,6 +239,13 @@ impl State {
             .iter()
             .take_while(|pool| pool.spec.priority == pools[0].spec.priority);
         Some(Vec::from_iter(first.map(|pool| pool.metadata.name.as_str()))).filter(|names| names.len() > 1)
+    }
+
+    /// The names of the pools from which a namespace's Gateways may ask for an address.
+    pub(in crate::state) fn assignable_pools(&self, namespace: &str) -> Vec<String> {
+        let gateway = Name::new(namespace, "").key(Kind::Gateway);
+        let pools = (self.address_pools()).filter(|pool| self.check_pool_assigns(pool, &gateway).is_ok());
+        pools.map(|pool| pool.metadata.name.clone()).collect()
     }
 
     /// The named pool, or those with `autoAssign` that admit the user, by priority.
