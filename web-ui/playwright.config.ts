@@ -17,7 +17,7 @@ export default defineConfig({
     ...(soak ? [] : ["**/huge-table.spec.ts", "**/many-sessions.spec.ts", "**/ten-dashboards.spec.ts"]),
     ...(process.env.KEYCLOAK_HOME ? [] : ["**/keycloak.spec.ts"]),
     // Rust tests start the clusters for these, and run them.
-    ...(process.env.GUIDEWAY_DASHBOARD ? [] : ["**/kubernetes.spec.ts", "**/host-problems.spec.ts", "**/on-call.spec.ts", "**/roles.spec.ts"]),
+    ...(process.env.GUIDEWAY_DASHBOARD ? [] : ["**/kubernetes.spec.ts", "**/host-problems.spec.ts", "**/on-call.spec.ts", "**/roles.spec.ts", "**/rankings.spec.ts"]),
   ],
   use: {
     actionTimeout: 60_000,

@@ -72,6 +72,18 @@ impl Process {
         lines[lines.len().saturating_sub(40)..].join("\n")
     }
 
+    /// Waits until it has printed a line with this text. Each line of output restarts the deadline.
+    pub fn wait_for_line(&mut self, text: &str) {
+        while !self.output().iter().any(|line| line.contains(text)) {
+            assert!(self.exited().is_none(), "{}", self.output().join("\n"));
+            let printed = self.output().len();
+            wait::until(text, || {
+                let has_news = self.output().len() > printed || self.exited().is_some();
+                has_news.then_some(()).ok_or_else(|| self.tail())
+            });
+        }
+    }
+
     /// The exit status, if the process has exited.
     pub fn exited(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().expect("a child can be waited for")

@@ -2,8 +2,9 @@
 
 use std::process::Command;
 
-use guideway_chaos_tests::lab::Setup;
-use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site, Topology};
+use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site, Topology, VICTIM};
+use guideway_chaos_tests::lab::{Setup, name};
+use guideway_chaos_tests::process::Process;
 use guideway_chaos_tests::workload::servers::Server;
 use guideway_chaos_tests::{program, repository};
 
@@ -21,6 +22,47 @@ fn an_operator_works_in_a_browser_that_survives_its_node() {
 #[test]
 fn every_page_works() {
     playwright(&[]);
+}
+
+/// The page is served by node 1, and all sessions are on the node that loses its power.
+#[test]
+fn rankings_show_who_is_busy_now() {
+    let mut site = Site::start_auto(Topology::Layer2, &Setup::Plain, &Site::layout());
+    let (address, number) = (site.addresses[IPV4], ENDPOINTS[0]);
+    let server = site.lab.v4(number);
+    let _servers = [(7000, "NAT"), (7001, "Proxy")].map(|(port, mode)| {
+        let servers = site.lab.inside(number, || [Server::tcp(number, port), Server::udp(number, port, &[server])]);
+        for (name, flag) in [("tcp", ""), ("udp", " --udp")] {
+            let expose = format!(
+                "expose {name}-{port}{flag} --port {port} --address {address} --to {server} --forwarding {mode} --idle-timeout 1h --allow any"
+            );
+            site.lab.guideway(1, &expose).expect("the service is served");
+        }
+        servers
+    });
+    site.lab.settled(address);
+    site.lab.move_to(address, VICTIM);
+    let clients = Vec::from_iter(site.add_clients(30).iter().map(ToString::to_string)).join(" ");
+    let folder = tempfile::tempdir().expect("a directory");
+    let power_cut = folder.path().join("power-cut");
+    let arguments = [
+        "no_proxy=*".to_owned(),
+        format!("KUBECONFIG={}", site.lab.kubeconfig(1).display()),
+        format!("GUIDEWAY_DASHBOARD={}", site.lab.api(1).url("/ui/")),
+        format!("GUIDEWAY_ADDRESS={address}"),
+        format!("GUIDEWAY_CLIENTS={clients}"),
+        format!("GUIDEWAY_VICTIM={}", name(VICTIM)),
+        format!("GUIDEWAY_POWER_CUT={}", power_cut.display()),
+        repository::root().join("scripts/ui.sh").display().to_string(),
+        "--e2e".to_owned(),
+        "rankings".to_owned(),
+    ];
+    let mut browser = Process::start("env", arguments);
+    browser.wait_for_line("cut the power");
+    std::fs::write(power_cut, "").expect("the browser starts its clock");
+    site.lab.cut_power_unchecked(VICTIM);
+    browser.wait_for_line("1 passed");
+    println!("{}", browser.output().join("\n"));
 }
 
 #[test]

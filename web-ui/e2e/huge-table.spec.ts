@@ -1,4 +1,4 @@
-// Long form (GUIDEWAY_SOAK=1): a test server feeds 200,000 sessions to the page, which loads them all while it is scrolled, and
+// Long form (GUIDEWAY_SOAK=1): a test server feeds 200,000 sessions to the page, which is scrolled through them all, and
 // sessions open and close meanwhile. Says for how long the page held still.
 import { type Route, expect, test } from "@playwright/test";
 import { fromDist, signIn, startDemo } from "./demo";
@@ -31,7 +31,7 @@ async function feed(route: Route): Promise<void> {
     await new Promise((resume) => setTimeout(resume, 1_000));
     return route.fulfill({ contentType: "application/json", body: `${lines.join("\n")}\n` });
   }
-  const begin = Number(searchParams.get("continue") ?? 0);
+  const begin = Number(searchParams.get("skip") ?? 0);
   const end = Math.min(SESSIONS, begin + Number(searchParams.get("limit") ?? 200));
   const items = Array.from({ length: end - begin }, (_, index) => session(begin + index));
   const more = end < SESSIONS ? { continue: String(end), remainingItemCount: SESSIONS - end } : {};
@@ -58,18 +58,15 @@ test(`${SESSIONS} sessions`, async ({ page }) => {
       requestAnimationFrame(frame);
     });
     const box = page.locator(".sessions");
-    const height = () => box.evaluate((element) => element.scrollHeight);
     const began = Date.now();
-    for (let loaded = 0; loaded < 0.95 * SESSIONS; loaded = Math.floor((await height()) / 34)) {
-      await box.evaluate((element) => {
-        element.scrollTop = element.scrollHeight;
-      });
-      await expect.poll(height, { intervals: [20] }).toBeGreaterThan(loaded * 34);
+    for (let row = 0; row < SESSIONS; row += 2_000) {
+      await box.evaluate((element, top) => element.scrollTo(0, top), row * 34);
+      await expect(page.locator(`.sessions .session[aria-rowindex="${row + 5}"]`)).toBeVisible();
     }
     const seconds = (Date.now() - began) / 1000;
     await expect(page.locator(".sessions .session").first()).toBeVisible();
     const longest = await page.evaluate(() => (window as unknown as { held: { longest: number } }).held.longest);
-    console.log(`${Math.floor((await height()) / 34)} rows were loaded in ${seconds.toFixed(0)} s; the page held still for ${longest.toFixed(0)} ms at most`);
+    console.log(`${SESSIONS} rows were scrolled through in ${seconds.toFixed(0)} s; the page held still for ${longest.toFixed(0)} ms at most`);
     expect(longest).toBeLessThan(FREEZING_MS);
   } finally {
     await demo.stop();

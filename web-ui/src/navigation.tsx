@@ -189,7 +189,8 @@ export function CurrentPage() {
   if (!page) return <PageHead title={`Page “${first}” not found`} lead={<a href="#/">Go to the overview</a>} />;
   if (namespace && name && page.path === "services")
     return <ServicePage namespace={namespace} name={name} kind={kind} />;
-  if (namespace && name && page.path === "sessions") return <SessionPage namespace={namespace} name={name} />;
+  if (namespace && name && page.path === "sessions")
+    return <SessionPage key={name} namespace={namespace} name={name} />;
   // Lists report a refusal themselves, but a form would only do so after it has been filled in.
   const maySubmit = page.needs === "expose" || page.needs === "write" ? may[page.needs] : true;
   if (maySubmit === undefined) return <Loading what="your permissions" />;

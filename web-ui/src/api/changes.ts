@@ -12,6 +12,8 @@ export interface WriteResult {
   warnings: string[];
   /** What the change stops. */
   losses?: string[] | undefined;
+  /** Replaces the usual report, if the result is known only afterwards. */
+  done?: string;
   revision?: number | undefined;
   rollout?: object | undefined;
 }

@@ -7,8 +7,10 @@ import { Card, Fault, PageHead } from "../parts/basics";
 import { ConfirmWithin } from "../parts/confirm-within";
 import { Preview } from "../parts/preview";
 import { reportWrite } from "../parts/report";
-import { EXAMPLE, changeDraft, draft, openDraft, sentDraft } from "../state/draft";
+import { EXAMPLE, EXAMPLE_ADDRESS, changeDraft, draft, openDraft, sentDraft } from "../state/draft";
+import { useAllowed } from "../state/effective-policy";
 import { EDITOR, PartlyApplied, apply, attempt, openToEdit, parse } from "../state/manifests";
+import { holds } from "../state/network";
 import { changeCount } from "../state/notices";
 import { useNamespace } from "../state/objects";
 import { useMay, useWritableKinds } from "../state/rights";
@@ -53,8 +55,10 @@ export function ApplyPage() {
   }, [text]);
   const kinds = useWritableKinds();
   const changed = useStore(changeCount);
-  // The example is a Backend, which an operator may not write.
-  const mayTryExample = useMay("patch", resources.backend, namespace);
+  // The example is a Backend, which an operator may not write, with an endpoint that a tenant may not have.
+  const allowed = useAllowed(namespace);
+  const isExampleAllowed = allowed && (allowed.endpointAddresses?.some((range) => holds(range, EXAMPLE_ADDRESS)) ?? true);
+  const mayTryExample = useMay("patch", resources.backend, namespace) && isExampleAllowed;
   const manifests = settled === EXAMPLE && !mayTryExample ? "" : settled;
   const { parts, faults } = useMemo(() => parse(manifests, namespace), [manifests, namespace, kinds]);
   const tried = useQuery({

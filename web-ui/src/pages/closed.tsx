@@ -1,23 +1,26 @@
 // Recently closed sessions, with their close reasons.
 import { useQuery } from "@tanstack/react-query";
-import { useState } from "react";
+import { Fragment, useState } from "react";
 import { ask } from "../api/http";
 import { collection, resources } from "../api/resources";
 import type { ClosedSession, List } from "../api/types";
 import { Badge, Card, Empty, Fault, Loading, PageHead, Segments, Warnings } from "../parts/basics";
+import { Endpoint } from "../parts/endpoint";
 import { Icon } from "../parts/icon";
 import { Listing } from "../parts/listing";
-import { CLASSES, type ClosedFilter, TEXT_FILTERS, closedSelector } from "../state/closed-filter";
+import { CLASSES, type ClosedFilter, TEXT_FILTERS, TIME_FILTERS, closedSelector, timeOf } from "../state/closed-filter";
 import { bytes, count, duration, latency, moment, withServer } from "../state/format";
 import { useNamespace } from "../state/objects";
 import { replaceQuery, usePlace } from "../state/route";
 import { useListenerLabels } from "../state/services";
-import { quoted, scope } from "../state/shell";
+import { quoted, scope, word } from "../state/shell";
 
 const POLL_MS = 5_000;
 const FIRST_PAGE = 100;
 /** The API's largest page. */
 const LARGEST_PAGE = 1000;
+
+const FILTERS = [...TIME_FILTERS, ...TEXT_FILTERS];
 
 /** Linux's numbers for the usual reasons why connect(2) fails. */
 const ERRNO: Record<number, string> = {
@@ -32,15 +35,17 @@ export function ClosedPage() {
   const namespace = useNamespace();
   const filter: ClosedFilter = Object.fromEntries(usePlace().query);
   const fieldSelector = closedSelector(filter) || undefined;
+  const period = { since: timeOf(filter.since), until: timeOf(filter.until) };
+  const flags = Object.entries(period).flatMap(([flag, time]) => (time ? ` --${flag} ${word(time)}` : []));
   const [limit, setLimit] = useState(FIRST_PAGE);
   const [paused, setPaused] = useState(false);
   const { data, error, isPending } = useQuery({
-    queryKey: ["closed", namespace, fieldSelector, limit],
+    queryKey: ["closed", namespace, fieldSelector, period, limit],
     refetchInterval: paused ? false : POLL_MS,
     refetchOnWindowFocus: !paused,
     queryFn: ({ signal }) =>
       ask<List<ClosedSession>>(collection(resources.closedSession, namespace), {
-        query: { fieldSelector, limit },
+        query: { fieldSelector, ...period, limit },
         signal,
       }),
   });
@@ -49,7 +54,7 @@ export function ClosedPage() {
       <PageHead
         title="Closed sessions"
         lead="Newest first. Each node keeps a limited number in memory, so a counter can be higher than its list."
-        command={`guideway get closedsessions ${scope(namespace)} -o wide${fieldSelector ? ` --field-selector ${quoted(fieldSelector)}` : ""}`}
+        command={`guideway get closedsessions ${scope(namespace)} -o wide${flags.join("")}${fieldSelector ? ` --field-selector ${quoted(fieldSelector)}` : ""}`}
       >
         <Segments
           label="Show"
@@ -69,7 +74,7 @@ export function ClosedPage() {
       {data && (
         <Card flush>
           {data.body.items.length === 0 ? (
-            <Empty title={fieldSelector ? "No matching sessions" : "No closed sessions"} />
+            <Empty title={fieldSelector || flags.length > 0 ? "No matching sessions" : "No closed sessions"} />
           ) : (
             <Listing key={fieldSelector} items={data.body.items} what="closed sessions">
               {(shown) => <ClosedTable sessions={shown} />}
@@ -97,7 +102,7 @@ export function ClosedPage() {
 /** Applied on submit, because the API rejects a partly typed address. */
 function Filters({ filter }: { filter: ClosedFilter }) {
   const submit = (form: FormData) =>
-    replaceQuery(Object.fromEntries(TEXT_FILTERS.map(({ key }) => [key, String(form.get(key) ?? "").trim()])));
+    replaceQuery(Object.fromEntries(FILTERS.map(({ key }) => [key, String(form.get(key) ?? "").trim()])));
   return (
     <form
       className="filters compact"
@@ -106,7 +111,7 @@ function Filters({ filter }: { filter: ClosedFilter }) {
         submit(new FormData(event.currentTarget));
       }}
     >
-      {TEXT_FILTERS.map(({ key, label, example }) => (
+      {FILTERS.map(({ key, label, example }) => (
         <label key={`${key} ${filter[key]}`} className="field small">
           {label}
           <input
@@ -184,7 +189,17 @@ function Row({
       </td>
       <td data-label="Endpoint">
         <span className="mono">{withServer(spec) ?? "none"}</span>
-        {failed.length > 0 && <div className="small quiet">failed at {failed.join(", ")}</div>}
+        {failed.length > 0 && (
+          <div className="small quiet">
+            failed at{" "}
+            {failed.map((address, index) => (
+              <Fragment key={address}>
+                {index > 0 && ", "}
+                <Endpoint address={address} route={spec?.route} />
+              </Fragment>
+            ))}
+          </div>
+        )}
       </td>
       <td className="nowrap" data-label="Node">
         {spec?.node}

@@ -6,12 +6,14 @@ import type { Condition, Drain } from "../api/types";
 import { Badge, Card, Empty, Fault, Loading, Meter, PageHead } from "../parts/basics";
 import { Troubles } from "../parts/conditions";
 import { ActionDialog } from "../parts/dialog";
+import { Endpoint } from "../parts/endpoint";
 import { Listing } from "../parts/listing";
 import { count, counted, duration, moment } from "../state/format";
 import { useObjects } from "../state/objects";
 import { beginning } from "../state/progress";
 import { useMay } from "../state/rights";
 import { formatPlace } from "../state/route";
+import { useEndpointLabels } from "../state/server-names";
 import { socket } from "../state/topology";
 import { onObject } from "../state/shell";
 
@@ -33,6 +35,7 @@ export const left = (drain: Drain): number | undefined =>
 
 export function DrainsPage() {
   const drains = useObjects<Drain>(resources.drain);
+  const labelOf = useEndpointLabels();
   return (
     <>
       <PageHead title="Drains" lead="A drain stops new sessions to a server, an endpoint, a Backend or a node. Existing sessions finish normally or end at the deadline. Delete the Drain to undo it." command="guideway get drains -o wide" />
@@ -46,7 +49,7 @@ export function DrainsPage() {
         </Card>
       )}
       {drains.items.length > 0 && (
-        <Listing items={drains.items} what="drains" text={(drain) => `${drain.metadata?.name} ${targetOf(drain).name}`} size={10} main>
+        <Listing items={drains.items} what="drains" text={(drain) => `${drain.metadata?.name} ${labelOf(targetOf(drain).name)}`} size={10} main>
           {(shown) => shown.map((drain) => <DrainBox key={drain.metadata?.name} drain={drain} />)}
         </Listing>
       )}
@@ -68,7 +71,7 @@ function DrainBox({ drain }: { drain: Drain }) {
     <Card
       title={
         <span className="row">
-          {target.kind} <span className="mono">{target.name}</span>
+          {target.kind} <span className="mono"><Endpoint address={target.name} /></span>
           <Badge tone={done ? "good" : "warn"} dot={!done}>
             {status?.phase ?? "Draining"}
           </Badge>

@@ -9,15 +9,17 @@ import { Card, Command, Fault, Loading, PageHead } from "../parts/basics";
 import { ConfirmWithin } from "../parts/confirm-within";
 import { Preview } from "../parts/preview";
 import { reportWrite } from "../parts/report";
+import { type Allowed, useAllowed } from "../state/effective-policy";
 import { previewExpose } from "../state/expose";
 import {
   ARGUMENTS,
   CHECKS,
   type ExposeForm,
-  FORWARDING_MODES,
+  defaultAddressOf,
   emptyForm,
   exposeCommand,
   formOf,
+  forwardingModesOf,
   routeKindOf,
   specOf,
 } from "../state/expose-form";
@@ -66,27 +68,32 @@ export function ExposePage() {
 function ServiceForm({ edited }: { edited?: ExposeForm }) {
   const chosenNamespace = useNamespace() ?? "default";
   const [form, setForm] = useState(edited ?? emptyForm(chosenNamespace));
-  const [settled, setSettled] = useState(form);
+  const [typed, setTyped] = useState(form);
   const [confirmWithin, setConfirmWithin] = useState<string>();
   useEffect(() => {
-    const timer = setTimeout(() => setSettled(form), DEBOUNCE_MS);
+    const timer = setTimeout(() => setTyped(form), DEBOUNCE_MS);
     return () => clearTimeout(timer);
   }, [form]);
-  const { name, namespace } = settled;
+  const { name, namespace } = typed;
+  const allowed = useAllowed(namespace);
   const isNamed = name !== "" && namespace !== "";
-  const existing = useQuery({
+  const stored = useQuery({
     queryKey: ["exposed", namespace, name],
     enabled: isNamed,
     gcTime: 0,
     retry: false,
     queryFn: ({ signal }) => load(namespace, name, signal),
-  }).data;
+  });
+  const existing = stored.data;
+  // An empty field keeps the address of a service that exists.
+  const addresses = typed.addresses.trim() === "" && !existing ? defaultAddressOf(allowed) : undefined;
+  const settled = addresses ? { ...typed, addresses } : typed;
   const [chosen, setChosen] = useState(edited);
   const loaded = chosen?.name === name && chosen.namespace === namespace ? chosen : undefined;
   const id = ["expose", settled, loaded];
   const tried = useQuery({
     queryKey: id,
-    enabled: isNamed,
+    enabled: isNamed && allowed !== undefined && !stored.isPending,
     gcTime: 0,
     retry: false,
     queryFn: ({ signal }) => previewExpose(settled, loaded, signal),
@@ -100,7 +107,7 @@ function ServiceForm({ edited }: { edited?: ExposeForm }) {
     setForm({ ...form, ...fields });
     if (write.isError) write.reset();
   };
-  const ready = settled === form && tried.isSuccess && tried.data.all.some((one) => one.is !== "same");
+  const ready = typed === form && tried.isSuccess && tried.data.all.some((one) => one.is !== "same");
   const command = exposeCommand(settled, loaded);
   return (
     <>
@@ -127,7 +134,7 @@ function ServiceForm({ edited }: { edited?: ExposeForm }) {
                 </button>
               </div>
             )}
-            <Fields form={form} invalid={invalid} change={change} />
+            <Fields form={form} allowed={allowed} invalid={invalid} change={change} />
           </div>
         </Card>
         <Card
@@ -164,6 +171,28 @@ function ServiceForm({ edited }: { edited?: ExposeForm }) {
   );
 }
 
+function addressDefault(allowed: Allowed): string {
+  if (!allowed.needsAddress) return "Default: a free address of a pool with autoAssign, or else the nodes’ own.";
+  const address = defaultAddressOf(allowed);
+  return address ? `Default: ${address}.` : "Required.";
+}
+
+/** The end of a field's hint, with the values that the namespace's ExposurePolicy allows. */
+function limitOf(
+  { ports, hostnames, endpointAddresses, addresses, addressPools = [] }: Allowed,
+  field: string,
+): string {
+  const limits: Record<string, string[] | undefined> = {
+    ports,
+    hostnames,
+    endpoints: endpointAddresses,
+    standby: endpointAddresses,
+    addresses: addresses && [...addressPools, ...addresses],
+  };
+  const values = limits[field];
+  return values ? ` This namespace may use ${values.join(", ") || "none"}.` : "";
+}
+
 interface Control {
   id: string;
   className: string;
@@ -173,10 +202,12 @@ interface Control {
 
 function Fields({
   form,
+  allowed = {},
   invalid,
   change,
 }: {
   form: ExposeForm;
+  allowed: Allowed | undefined;
   invalid: ReturnType<typeof invalidField>;
   change: (fields: Partial<ExposeForm>) => void;
 }) {
@@ -204,7 +235,7 @@ function Fields({
         <label htmlFor={id}>{label}</label>
         {render({ ...control, onChange: (event) => change({ [key]: event.target.value }) })}
         <span id={`${id}-hint`} className={error ? "small invalid" : "small quiet"}>
-          {error ?? hint}
+          {error ?? hint + limitOf(allowed, key)}
         </span>
       </div>
     );
@@ -256,11 +287,7 @@ function Fields({
         ),
       )}
       {field("standby", "Standby", "Endpoints that take traffic only while no other answers.")}
-      {field(
-        "addresses",
-        "Addresses",
-        "IP addresses or names of IPAddressPools. Default: a free address of a pool with autoAssign, or else the nodes’ own.",
-      )}
+      {field("addresses", "Addresses", `IP addresses or names of IPAddressPools. ${addressDefault(allowed)}`)}
       {field(
         "allow",
         "Allowed clients",
@@ -276,7 +303,12 @@ function Fields({
         )}
         {ARGUMENTS[form.check] &&
           field("argument", ARGUMENTS[form.check] ?? "", "What the check asks for, such as /healthz or example.com.")}
-        {field("forwarding", "Forwarding", "NAT and DirectReturn forward in the kernel.", select(FORWARDING_MODES))}
+        {field(
+          "forwarding",
+          "Forwarding",
+          "NAT and DirectReturn forward in the kernel.",
+          select(forwardingModesOf(allowed, form.forwarding)),
+        )}
         {field(
           "affinity",
           "Affinity",

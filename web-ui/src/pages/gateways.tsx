@@ -2,7 +2,7 @@
 import { resources } from "../api/resources";
 import type { Thing, TrafficStats } from "../api/types";
 import { NoServices } from "../parts/add-service";
-import { Fault, Loading, PageHead } from "../parts/basics";
+import { Fault, Loading, PageHead, Warnings } from "../parts/basics";
 import { Troubles } from "../parts/conditions";
 import { Delete, DeleteService } from "../parts/delete";
 import { EditLink, EditService } from "../parts/edit-link";
@@ -42,6 +42,7 @@ export function GatewaysPage() {
       />
       <Fault error={error} what="Failed to load Gateways." />
       <Fault error={polled.error} what="Failed to load the state of the listeners." />
+      <Warnings texts={polled.data?.warnings ?? []} />
       {isPending && <Loading what="Gateways" />}
       {!isPending && !error && gateways.length === 0 && <NoServices />}
       {gateways.length > 0 && (

@@ -2,6 +2,7 @@
 import { Fragment, useState } from "react";
 import type { EndpointHealth } from "../api/types";
 import { Badge, Card, Empty, Fault, Loading, PageHead, Segments, type Tone, Warnings } from "../parts/basics";
+import { Endpoint } from "../parts/endpoint";
 import { HealthBadge, objections } from "../parts/health-badge";
 import { Listing } from "../parts/listing";
 import { Writers } from "../parts/writers";
@@ -9,6 +10,7 @@ import { counted, duration, moment } from "../state/format";
 import { useHealth, useHealths } from "../state/live";
 import { useNamespace } from "../state/objects";
 import { formatPlace, replaceQuery, usePlace } from "../state/route";
+import { useEndpointLabels } from "../state/server-names";
 import { scope } from "../state/shell";
 
 const EXAMPLE = `kubectl patch backend web --type merge -p '
@@ -31,6 +33,7 @@ export function HealthPage() {
   const { query } = usePlace();
   const shown = query.get("show") === "down" ? "down" : "";
   const healths = useHealths();
+  const labelOf = useEndpointLabels();
   const all = healths.data?.items ?? [];
   const down = all.filter((one) => one.status?.health === "Down");
   const found = [...all.filter(hasTrouble), ...(shown === "" ? all.filter((one) => !hasTrouble(one)) : [])];
@@ -59,7 +62,7 @@ export function HealthPage() {
           {found.length === 0 ? (
             <Empty title="No failing endpoints">Every endpoint is up on every node.</Empty>
           ) : (
-            <Listing items={found} what="endpoints" text={({ spec }) => `${spec?.endpoint} ${spec?.route}`} main>
+            <Listing items={found} what="endpoints" text={({ spec }) => `${labelOf(spec?.endpoint, spec?.route)} ${spec?.route}`} main>
               {(page) => <Endpoints found={page} />}
             </Listing>
           )}
@@ -118,7 +121,7 @@ function EndpointRow({ health, open, onOpen }: { health: EndpointHealth; open: b
     <tr data-endpoint={spec?.endpoint}>
       <td className="socket wraps">
         <a className="mono" href={formatPlace(["sessions"], { filter: `endpoint=${spec?.endpoint}` })}>
-          {spec?.endpoint}
+          <Endpoint address={spec?.endpoint} route={spec?.route} />
         </a>
         <div className="small quiet">
           {spec?.routeKind} {spec?.route}

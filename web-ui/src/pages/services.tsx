@@ -7,7 +7,7 @@ import { Listing } from "../parts/listing";
 import { Redirects } from "../parts/redirect";
 import { ServingBadges } from "../parts/serving";
 import { Table } from "../parts/table";
-import { count, percentile, perSecond } from "../state/format";
+import { count, percentile, perSecond, withServer } from "../state/format";
 import { addressLabel, socketsOf } from "../state/listeners";
 import { useNamespace } from "../state/objects";
 import { useRedirects } from "../state/redirects";
@@ -29,7 +29,7 @@ interface Entry {
 
 function searchText({ service: { name, resource, route, frontends, pool }, stats }: Entry): string {
   const listeners = frontends.flatMap((one) => [...socketsOf(one), `${one.listener.owner}/${one.listener.name}`]);
-  const endpoints = (pool?.status?.endpoints ?? []).map(({ endpoint }) => endpoint);
+  const endpoints = (pool?.status?.endpoints ?? []).map(withServer);
   const backends = (route.spec?.rules ?? []).flatMap(({ backendRefs = [] }) => backendRefs.map((ref) => ref.name));
   return [
     name,

@@ -8,7 +8,7 @@ import { BanClient } from "../parts/ban";
 import { Badge, Card, Empty, Fault, Loading, PageHead, Stat } from "../parts/basics";
 import { Chart } from "../parts/chart";
 import { ActionDialog } from "../parts/dialog";
-import { type Rates, useFollowedSession } from "../state/followed-session";
+import { type PacketRates, useFollowedSession } from "../state/followed-session";
 import { bytes, count, duration, moment, rate, withServer } from "../state/format";
 import { columns, useHistory } from "../state/history";
 import { useNodes } from "../state/live";
@@ -27,7 +27,7 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
   const mayClose = useMay("delete", resources.session, namespace);
   const labelOf = useListenerLabels();
   const session = found.data?.session;
-  const rates = found.data?.rates;
+  const rates = session?.status?.rates;
   const isNodeLost = useNodes().data?.items.some((node) => node.metadata?.name === session?.spec?.node && !answers(node));
   const seesReplies = session?.status?.bytesFromEndpoint !== undefined;
   const values = useMemo(() => ({ received: rates?.bytesFromClient ?? 0, ...(seesReplies && { sent: rates?.bytesFromEndpoint ?? 0 }) }), [rates, seesReplies]);
@@ -42,7 +42,7 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
   if (!session && closed) {
     return (
       <>
-        <PageHead title={`${closed.spec?.client} → ${closed.spec?.endpoint ?? "no endpoint"}`} lead={`The session ${name} has ended.`} />
+        <PageHead title={`${closed.spec?.client} → ${withServer(closed.spec) ?? "no endpoint"}`} lead={`The session ${name} has ended.`} />
         {ending}
       </>
     );
@@ -64,7 +64,7 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
       <PageHead
         title={
           <>
-            {spec?.client} <span className="quiet">→</span> {spec?.endpoint ?? "…"}
+            {spec?.client} <span className="quiet">→</span> {withServer(spec) ?? "…"}
           </>
         }
         lead={`${spec?.protocol} session ${name} through ${labelOf(`${spec?.listener?.namespace}/${spec?.listener?.gateway}/${spec?.listener?.name}`)}, on ${spec?.node}, accepted ${moment(session.metadata?.creationTimestamp)}`}
@@ -160,7 +160,7 @@ export function SessionPage({ namespace, name }: { namespace: string; name: stri
       <div className="grid-2">
         <WhyHere session={session} />
         <Performance session={session} />
-        <Kernel session={session} rates={rates} />
+        <Kernel session={session} rates={found.data?.packetRates} />
       </div>
       {closing && (
         <ActionDialog
@@ -280,7 +280,7 @@ function Performance({ session }: { session: Session }) {
   );
 }
 
-function Kernel({ session, rates }: { session: Session; rates: Rates | undefined }) {
+function Kernel({ session, rates }: { session: Session; rates: PacketRates | undefined }) {
   const tcp = session.status?.tcp;
   if (session.spec?.protocol === "UDP") {
     const { status } = session;

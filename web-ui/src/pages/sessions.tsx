@@ -1,6 +1,6 @@
 // Every live session of the cluster: filtered and sorted by the server, drawn only where one looks.
 import { useVirtualizer } from "@tanstack/react-virtual";
-import { useEffect, useMemo, useRef, useState } from "react";
+import { useEffect, useRef, useState } from "react";
 import { resources } from "../api/resources";
 import { Badge, Empty, Fault, Loading, PageHead, Segments, Warnings } from "../parts/basics";
 import { ActionDialog } from "../parts/dialog";
@@ -10,11 +10,13 @@ import { closeSessions } from "../state/close-sessions";
 import { closedFilterOf } from "../state/closed-filter";
 import { bytes, count, counted, moment, rate, shortDuration, withServer } from "../state/format";
 import { type Common, groupsCommand } from "../state/groups";
+import { useNodes } from "../state/live";
 import { useNamespace } from "../state/objects";
 import { useMay } from "../state/rights";
 import { formatPlace, go, replaceQuery, usePlace } from "../state/route";
-import { FILTER_WORDS, parseFilter } from "../state/session-filter";
-import { AHEAD, EMPTY, type Feed, type Row, SessionFeed } from "../state/session-feed";
+import { FILTER_WORDS, type SessionFilter, parseFilter } from "../state/session-filter";
+import { EMPTY, type Feed, SessionFeed } from "../state/session-feed";
+import type { Row } from "../state/session-rows";
 import { CHOICES, isError, stateLabel } from "../state/session-words";
 import { quoted, within } from "../state/shell";
 import { Store, useStore } from "../state/store";
@@ -43,15 +45,15 @@ interface Column {
 }
 
 const COLUMNS: Column[] = [
-  { id: "client", title: "Client", width: "minmax(150px, 1.3fr)", sort: "client", cell: (row) => <a className="mono" href={formatPlace(["sessions", row.namespace, row.name])}>{row.client}</a> },
+  { id: "client", title: "Client", width: "minmax(150px, 1.3fr)", sort: "client", cell: (row) => <a className="mono" href={formatPlace(["sessions", row.namespace, row.id])}>{row.client}</a> },
   { id: "protocol", title: "Proto", width: "48px", cell: (row) => row.protocol },
   { id: "route", title: "Route", width: "minmax(72px, 1fr)", cell: (row) => <Route route={row.route} /> },
-  { id: "endpoint", title: "Endpoint", width: "minmax(152px, 1.3fr)", sort: "endpoint", cell: (row) => <span className="mono" title={row.endpoint}>{withServer(row) || "–"}</span> },
+  { id: "endpoint", title: "Endpoint", width: "minmax(152px, 1.3fr)", sort: "endpoint", cell: (row) => <span className="mono" title={withServer(row)}>{withServer(row) || "–"}</span> },
   { id: "node", title: "Node", width: "56px", cell: (row) => row.node },
   { id: "why", title: "Chosen by", width: "88px", cell: (row) => <span title={CHOICES[row.why]?.help}>{CHOICES[row.why]?.label ?? row.why}</span> },
   { id: "state", title: "State", width: "94px", cell: (row) => <State row={row} /> },
   { id: "survives", title: "Survives", width: "70px", cell: (row) => <Survives row={row} /> },
-  { id: "rate", title: "Rate", width: "80px", sort: "rate", number: true, cell: (row) => rate(row.isNew ? undefined : row.rate) },
+  { id: "rate", title: "Rate", width: "80px", sort: "rate", number: true, cell: (row) => rate(row.rate) },
   { id: "bytes", title: "Bytes", width: "76px", sort: "bytes", number: true, cell: (row) => <Bytes row={row} /> },
   { id: "idle", title: "Idle", width: "57px", sort: "idle", number: true, cell: (row) => shortDuration(row.idle) },
   { id: "age", title: "Age", width: "57px", sort: "age", number: true, cell: (row) => shortDuration(row.age) },
@@ -70,7 +72,6 @@ function Route({ route }: { route: string }) {
 }
 
 function Bytes({ row }: { row: Row }) {
-  if (row.isNew) return <span title="Shown at the next refresh">–</span>;
   if (row.sent !== undefined) return bytes(row.received + row.sent);
   return <span title={`${bytes(row.received)} from the client; replies bypass the node`}>unknown</span>;
 }
@@ -109,12 +110,12 @@ export function SessionsPage() {
     const timer = setTimeout(() => replaceQuery({ filter: typed.trim(), page: undefined }), TYPING);
     return () => clearTimeout(timer);
   }, [typed, filterText]);
-  const filter = useMemo(() => parseFilter(filterText), [filterText]);
+  const filter = parseFilter(filterText, useNodes().data?.items.map((node) => node.metadata?.name));
   const selector = filter.fieldSelector ? ` --filter ${quoted(filter.fieldSelector)}` : "";
   const each = `guideway sessions list${within(namespace)} -o wide${selector}\nguideway sessions top`;
   return (
     <>
-      <PageHead title="Sessions" command={group === "" ? each : groupsCommand([group], namespace, filter.fieldSelector)}>
+      <PageHead title="Sessions" command={group === "" ? each : groupsCommand(group, query.get("rank") === "throughput" ? "throughput" : "sessions", namespace, filter.fieldSelector)}>
         <span className="small quiet">Group by</span>
         <Segments label="Group by" options={GROUPINGS} value={group} onChange={(value) => replaceQuery({ group: value, page: undefined })} />
       </PageHead>
@@ -143,22 +144,22 @@ export function SessionsPage() {
           {filter.fault}
         </div>
       )}
-      {!filter.fault && (group === "" ? <Each key={`${namespace ?? ""} ${filterText} ${sort}`} sort={sort} filterText={filterText} paused={paused} /> : <SessionGroups by={group} fieldSelector={filter.fieldSelector} paused={paused} empty={<NoSessions filtered={filterText !== ""} />} />)}
+      {!filter.fault && (group === "" ? <Each key={`${namespace ?? ""} ${filter.fieldSelector} ${sort}`} sort={sort} filter={filter} paused={paused} /> : <SessionGroups by={group} fieldSelector={filter.fieldSelector} paused={paused} empty={<NoSessions filtered={filterText !== ""} />} />)}
     </>
   );
 }
 
 const NONE = new Store<Feed>(EMPTY);
 
-function Each({ sort, filterText, paused }: { sort: string; filterText: string; paused: boolean }) {
+function Each({ sort, filter, paused }: { sort: string; filter: SessionFilter; paused: boolean }) {
   const namespace = useNamespace();
   const [feed, setFeed] = useState<SessionFeed>();
   useEffect(() => {
-    const made = new SessionFeed({ namespace, filter: parseFilter(filterText), sort });
+    const made = new SessionFeed({ namespace, filter, sort });
     setFeed(made);
     made.start();
     return () => made.stop();
-  }, [namespace, filterText, sort]);
+  }, [namespace, filter.fieldSelector, sort]);
   useEffect(() => feed?.pause(paused), [feed, paused]);
   const now = useStore(feed?.store ?? NONE);
   if (now.state === "loading") return <Loading what="sessions" />;
@@ -177,10 +178,10 @@ function Each({ sort, filterText, paused }: { sort: string; filterText: string; 
           <FeedState feed={now} paused={paused} />
           <span className="grow" />
           <span className="small quiet hide-phone">
-            since page load: {count(now.opened)} opened, {count(now.ended)} ended · as of {moment(now.at)}
+            {filter.watchable && `since page load: ${count(now.opened)} opened, ${count(now.ended)} ended · `}as of {moment(now.at)}
           </span>
         </header>
-        {now.rows.length === 0 ? <NoSessions filtered={filterText !== ""} /> : <Lines feed={now} sort={sort} onSight={(last) => feed?.see(last)} onEnd={() => void feed?.loadMore()} />}
+        {now.rows.length === 0 ? <NoSessions filtered={filter.fieldSelector !== ""} /> : <Lines feed={now} length={now.total + closed} sort={sort} onSight={(first, last) => feed?.see(first, last)} />}
       </section>
     </>
   );
@@ -189,20 +190,7 @@ function Each({ sort, filterText, paused }: { sort: string; filterText: string; 
 function FeedState({ feed, paused }: { feed: Feed; paused: boolean }) {
   if (paused) return <Badge tone="warn">paused</Badge>;
   if (feed.state === "behind") return <Badge tone="bad" dot>stale</Badge>;
-  if (feed.state === "polled") {
-    return (
-      <Badge tone="info" title="The filter uses values that change during a session, so the list is polled instead of watched">
-        refreshed every 3 s
-      </Badge>
-    );
-  }
-  if (feed.state === "kept") {
-    return (
-      <Badge tone="warn" title="The filter uses values that change during a session, so it cannot be watched; only the first rows are polled">
-        paused; scroll up to resume
-      </Badge>
-    );
-  }
+  if (feed.warnings.length > 0) return <Badge tone="warn" dot>incomplete</Badge>;
   return (
     <Badge tone="good" dot>
       live
@@ -226,21 +214,20 @@ function NoSessions({ filtered }: { filtered: boolean }) {
 
 interface LinesProps {
   feed: Feed;
+  /** The number of rows, with those that have just closed. */
+  length: number;
   sort: string;
-  /** Says which row is the last that is drawn. */
-  onSight: (last: number) => void;
-  onEnd: () => void;
+  /** Says which rows are the first and the last that are drawn. */
+  onSight: (first: number, last: number) => void;
 }
 
-function Lines({ feed, sort, onSight, onEnd }: LinesProps) {
+function Lines({ feed, length, sort, onSight }: LinesProps) {
   const box = useRef<HTMLDivElement>(null);
-  const virtual = useVirtualizer({ count: feed.rows.length, getScrollElement: () => box.current, estimateSize: () => HEIGHT, overscan: 12, scrollPaddingStart: HEIGHT });
+  const virtual = useVirtualizer({ count: length, getScrollElement: () => box.current, estimateSize: () => HEIGHT, overscan: 12, scrollPaddingStart: HEIGHT });
   const drawn = virtual.getVirtualItems();
+  const first = drawn[0]?.index ?? 0;
   const last = drawn.at(-1)?.index ?? 0;
-  useEffect(() => onSight(last), [last]);
-  useEffect(() => {
-    if (feed.more && last >= feed.rows.length - AHEAD) onEnd();
-  }, [last, feed.rows.length, feed.more]);
+  useEffect(() => onSight(first, last), [first, last]);
   const template = { "--columns": COLUMNS.map((column) => column.width).join(" "), "--least": `${LEAST}px` } as React.CSSProperties;
   return (
     <div ref={box} className="sessions" style={template} role="table" aria-label="Sessions" aria-rowcount={feed.total}>
@@ -251,7 +238,7 @@ function Lines({ feed, sort, onSight, onEnd }: LinesProps) {
       </div>
       <div style={{ height: virtual.getTotalSize(), position: "relative" }}>
         {drawn.map((item) => {
-          const row = feed.rows[item.index];
+          const row = feed.rows[item.index - feed.first];
           if (!row) return null;
           return (
             <div
@@ -261,7 +248,7 @@ function Lines({ feed, sort, onSight, onEnd }: LinesProps) {
               className={row.closed === undefined ? "line session" : "line session closed"}
               style={{ transform: `translateY(${item.start}px)` }}
               // A cell with a tooltip lies above the link that covers the row.
-              onClick={({ target }) => (target as Element).closest("a") ?? go(["sessions", row.namespace, row.name])}
+              onClick={({ target }) => (target as Element).closest("a") ?? go(["sessions", row.namespace, row.id])}
             >
               {COLUMNS.map((column) => (
                 <span key={column.id} role="cell" className={column.number ? "num" : ""}>
@@ -320,7 +307,7 @@ function CloseAll({ fieldSelector, fault, text }: { fieldSelector: string; fault
           dryKey={["close", fieldSelector, namespace]}
           dry={(signal) => closeSessions(namespace, fieldSelector, signal)}
           act={() => closeSessions(namespace, fieldSelector)}
-          done="Sessions closed with the reason killed"
+          done="Sessions closed"
           command={command}
           onClose={() => setOpen(false)}
         >

@@ -7,7 +7,7 @@ import type { Backend, Pool, PoolReview } from "../api/types";
 import { Badge, Empty, Fault, Loading, PageHead } from "../parts/basics";
 import { BeforeAfter, Strip, colourOf } from "../parts/before-after";
 import { Listing } from "../parts/listing";
-import { count, share } from "../state/format";
+import { count, share, withServer } from "../state/format";
 import { usePools } from "../state/live";
 import { useNamespace, useObjects } from "../state/objects";
 import { useMay } from "../state/rights";
@@ -37,7 +37,7 @@ export function TablesPage() {
         </section>
       )}
       {pools.data && pools.data.items.length > 0 && (
-        <Listing items={pools.data.items} what="tables" text={({ spec, status }) => [spec?.route, ...(status?.endpoints ?? []).map(({ endpoint }) => endpoint)].join(" ")} size={10} main>
+        <Listing items={pools.data.items} what="tables" text={({ spec, status }) => [spec?.route, ...(status?.endpoints ?? []).map(withServer)].join(" ")} size={10} main>
           {(shown) =>
             shown.map((pool) => (
               <PoolBox key={pool.metadata?.uid} pool={pool} backends={backends.items} route={routes.find((one) => `${one.metadata?.namespace}/${one.metadata?.name}` === pool.spec?.route && one.kind === pool.spec?.routeKind)} />
@@ -74,9 +74,9 @@ function PoolBox({ pool, backends, route }: { pool: Pool; backends: Backend[]; r
         <Strip
           label="Rows"
           whole={rows}
-          parts={[...endpoints.map((one) => ({ name: one.endpoint ?? "", rows: one.rows ?? 0 })), ...rejected.map((one) => ({ name: `refused: ${one.origin ?? ""}`, rows: one.rows ?? 0 }))]}
+          parts={[...endpoints.map((one) => ({ name: withServer(one) ?? "", rows: one.rows ?? 0 })), ...rejected.map((one) => ({ name: `refused: ${one.origin ?? ""}`, rows: one.rows ?? 0 }))]}
         />
-        <Listing items={endpoints} what={`endpoints of ${pool.spec?.route}`} text={(one) => one.endpoint ?? ""}>
+        <Listing items={endpoints} what={`endpoints of ${pool.spec?.route}`} text={(one) => withServer(one) ?? ""}>
           {(shown) => (
             <div className="table-box">
               <table className="table cards">
@@ -97,7 +97,7 @@ function PoolBox({ pool, backends, route }: { pool: Pool; backends: Backend[]; r
                     return (
                       <tr key={one.endpoint}>
                         <td className="mono nowrap">
-                          <span className="swatch" style={{ background: colourOf(endpoints.indexOf(one)) }} /> {one.endpoint}
+                          <span className="swatch" style={{ background: colourOf(endpoints.indexOf(one)) }} /> {withServer(one)}
                         </td>
                         <td className="small">{one.origin}</td>
                         <td>{one.standing}</td>
@@ -153,7 +153,7 @@ function WhatIf({ pool, backends }: { pool: Pool; backends: Backend[] }) {
         <select className="input" value={gone} onChange={(event) => setGone(event.target.value)}>
           <option value="">no endpoint</option>
           {own.map((one) => (
-            <option key={one.endpoint}>{one.endpoint}</option>
+            <option key={one.endpoint} value={one.endpoint}>{withServer(one)}</option>
           ))}
         </select>
       </label>

@@ -1,6 +1,7 @@
 // Lists Bans, and adds and lifts them.
 import { useState } from "react";
-import { ask } from "../api/http";
+import { dryRun } from "../api/changes";
+import { type Options, ask } from "../api/http";
 import { path, resources } from "../api/resources";
 import type { Ban } from "../api/types";
 import { moment } from "../state/format";
@@ -87,22 +88,44 @@ export function Bans({ gateways }: { gateways?: string[] }) {
         </Listing>
       )}
       {dialog}
-      {lifted && <LiftDialog ban={lifted} onClose={() => setLifted(undefined)} />}
+      {lifted && <LiftDialog ban={lifted} others={overlapping(lifted, items)} onClose={() => setLifted(undefined)} />}
     </Card>
   );
 }
 
-function LiftDialog({ ban, onClose }: { ban: Ban; onClose: () => void }) {
+/** The other Bans that refuse some of a Ban's clients on one of its Gateways. */
+function overlapping(ban: Ban, all: Ban[]): Ban[] {
+  const covers = (cidr: string, other: string) => holds(cidr, other.split("/")[0] ?? "");
+  const sharesGateway = (other: Ban) =>
+    [ban, other].some((one) => gatewaysOf(one).length === 0) ||
+    gatewaysOf(other).some((key) => gatewaysOf(ban).includes(key));
+  // A blocklist is compared by the entries that its row names.
+  const own = ban.spec.cidrs.slice(0, MAX_NAMED);
+  const sharesClient = ({ spec }: Ban) =>
+    spec.cidrs.some((cidr) => own.some((one) => covers(cidr, one) || covers(one, cidr)));
+  return all.filter(
+    (other) => other.metadata.name !== ban.metadata.name && sharesGateway(other) && sharesClient(other),
+  );
+}
+
+function LiftDialog({ ban, others, onClose }: { ban: Ban; others: Ban[]; onClose: () => void }) {
   const name = ban.metadata.name ?? "";
+  const warnings = others.map((other) => `The Ban ${other.metadata.name} still refuses ${clientsOf(other)}.`);
+  const remove = async (options: Options = {}) => {
+    const answer = await ask(path(resources.ban, name), { ...options, method: "DELETE" });
+    return { warnings: [...warnings, ...answer.warnings] };
+  };
   return (
     <ActionDialog
       title={`Lift the ban of ${clientsOf(ban)}`}
       verb="Lift the ban"
       dryKey={["unban", name]}
-      dry={(signal) => ask(path(resources.ban, name), { method: "DELETE", query: { dryRun: "All" }, signal })}
-      act={() => ask(path(resources.ban, name), { method: "DELETE" })}
-      done={`Lifted the ban of ${clientsOf(ban)}`}
-      quiet={`Deletes the Ban ${name}. Its clients can connect again, unless another Ban covers them.`}
+      dry={(signal) => remove(dryRun(signal))}
+      act={remove}
+      done={
+        others.length > 0 ? `Deleted the Ban ${name}, but another still applies` : `Lifted the ban of ${clientsOf(ban)}`
+      }
+      quiet={`Deletes the Ban ${name}. Its clients can connect again.`}
       command={onObject("delete", "ban", name)}
       onClose={onClose}
     />

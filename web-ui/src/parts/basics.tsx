@@ -103,7 +103,7 @@ export function Fault({ error, what }: { error: unknown; what: string }) {
   if (!error) return null;
   const message = error instanceof Error ? error.message : String(error);
   const causes = error instanceof ApiError ? error.causes : [];
-  const refused = error instanceof ApiError && error.code === 403;
+  const refused = error instanceof ApiError && error.status?.details?.causes?.some(({ reason }) => reason === "RoleMissing");
   return (
     <div className="said bad" role="alert">
       <strong>{what}</strong>

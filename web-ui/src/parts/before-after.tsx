@@ -1,6 +1,7 @@
 // The table of a pool as it is, and as it would be.
 import { count, share } from "../state/format";
 import type { TableChange } from "../state/table-changes";
+import { Endpoint } from "./endpoint";
 
 export const colourOf = (index: number): string => `var(--series-${(index % 8) + 1})`;
 
@@ -27,7 +28,7 @@ export function BeforeAfter({ pool }: { pool: TableChange }) {
               return (
                 <tr key={one.endpoint}>
                   <td className="mono">
-                    <span className="swatch" style={{ background: colourOf(index) }} /> {one.endpoint}
+                    <span className="swatch" style={{ background: colourOf(index) }} /> <Endpoint address={one.endpoint} route={pool.route} />
                   </td>
                   <td className="num">{share(one.rowsBefore ?? 0, rows)}</td>
                   <td className="num">{share(one.rowsAfter ?? 0, rows)}</td>

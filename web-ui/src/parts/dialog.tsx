@@ -114,7 +114,8 @@ export function ActionDialog({ title, verb, danger = false, children, dryKey, dr
     setBusy(true);
     setFault(undefined);
     try {
-      reportWrite(done, await act());
+      const result = await act();
+      reportWrite(result.done ?? done, result);
       onClose();
     } catch (error) {
       setFault(error);

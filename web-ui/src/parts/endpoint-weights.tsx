@@ -3,6 +3,7 @@ import { useState } from "react";
 import { resources } from "../api/resources";
 import type { Backend, Thing } from "../api/types";
 import { addressOf } from "../state/canary";
+import { withServer } from "../state/format";
 import { useMay } from "../state/rights";
 import { Warnings } from "./basics";
 import { EditDialog } from "./edit-dialog";
@@ -30,11 +31,13 @@ export function EndpointWeights({ backend, ports }: { backend: Backend; ports: n
 
 function WeightsForm({ backend, ports, onClose }: { backend: Backend; ports: number[]; onClose: () => void }) {
   const { metadata, spec } = backend;
+  const labelOf = (one: (typeof spec.endpoints)[number]) =>
+    withServer({ endpoint: addressOf(one, ports), server: one.server ?? undefined }) ?? "";
   const [weights, setWeights] = useState(
-    () => new Map(spec.endpoints.map((one) => [addressOf(one, ports), String(one.weight ?? 1)])),
+    () => new Map(spec.endpoints.map((one) => [labelOf(one), String(one.weight ?? 1)])),
   );
   const isValid = [...weights.values()].every((weight) => /^\d+$/.test(weight));
-  const endpoints = spec.endpoints.map((one) => ({ ...one, weight: Number(weights.get(addressOf(one, ports))) }));
+  const endpoints = spec.endpoints.map((one) => ({ ...one, weight: Number(weights.get(labelOf(one))) }));
   const isChanged = spec.endpoints.some(({ weight = 1 }, index) => weight !== endpoints[index]?.weight);
   const edit =
     isValid && isChanged

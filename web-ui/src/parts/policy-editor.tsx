@@ -1,10 +1,12 @@
 // A policy form for one object: its fields, the dry run and the write.
 import { useMutation, useQuery } from "@tanstack/react-query";
 import { type ReactNode, useEffect, useMemo, useState } from "react";
+import { useAllowed } from "../state/effective-policy";
+import { FORWARDING_MODES, forwardingModesOf } from "../state/expose-form";
 import { EDITOR, apply, attempt, withSpec } from "../state/manifests";
 import { FORMS, type FormName } from "../state/policy-forms";
 import type { Edit } from "../state/policy-targets";
-import { readFields, shownFields, writeFields } from "../state/spec-fields";
+import { type Field, readFields, shownFields, writeFields } from "../state/spec-fields";
 import { Fault, Warnings } from "./basics";
 import { ConfirmWithin } from "./confirm-within";
 import { Dialog } from "./dialog";
@@ -41,6 +43,11 @@ export function PolicyEditor({
   const { spec, errors } = useMemo(() => writeFields(fields, object.spec, settled), [fields, object, settled]);
   const { part, edited } = useMemo(() => withSpec(resource, object, spec), [resource, object, spec]);
   const namespace = part.namespace ?? "";
+  const allowed = useAllowed(namespace);
+  const offered = (field: Field): Field =>
+    field.options === FORWARDING_MODES
+      ? { ...field, options: forwardingModesOf(allowed, field.read(object.spec)) }
+      : field;
   const enabled = Object.keys(errors).length === 0 && JSON.stringify(spec) !== JSON.stringify(object.spec);
   const id = ["policy", part.key, settled, confirmWithin];
   const tried = useQuery({
@@ -84,7 +91,7 @@ export function PolicyEditor({
         {shownFields(fields, values).map((field) => (
           <SpecField
             key={field.label}
-            field={field}
+            field={offered(field)}
             value={values[field.label] ?? ""}
             error={errors[field.label]}
             onChange={(value) => setValues({ ...values, [field.label]: value })}

@@ -49,7 +49,9 @@ export function useProblems(): { problems: Problem[] | undefined; error: Error |
 function byCause(problems: Problem[]): Problem[][] {
   const rows = new Map<string, Problem[]>();
   for (const problem of problems) {
-    const key = JSON.stringify([problem.severity, problem.reason, problem.cause, problem.revision]);
+    // Each node has its own remedy and time.
+    const node = problem.object?.kind === "Node" && problem.object.name;
+    const key = JSON.stringify([problem.severity, problem.reason, problem.cause, problem.revision, node]);
     const row = rows.get(key) ?? [];
     row.push(problem);
     rows.set(key, row);

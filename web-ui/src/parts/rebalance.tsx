@@ -12,6 +12,7 @@ import { Badge, Command, Fault } from "./basics";
 import { Strip, colourOf } from "./before-after";
 import { Dialog } from "./dialog";
 import { Message } from "./message";
+import { Endpoint } from "./endpoint";
 
 const TONES = { Pending: "info", Running: "info", Balanced: "good", Stopped: "warn" } as const;
 
@@ -208,7 +209,7 @@ function Connections({ rebalance, showsCurrent = false }: { rebalance: Rebalance
             {endpoints.map((one, index) => (
               <tr key={one.address}>
                 <td className="mono">
-                  <span className="swatch" style={{ background: colourOf(index) }} /> {one.address}
+                  <span className="swatch" style={{ background: colourOf(index) }} /> <Endpoint address={one.address} />
                 </td>
                 <td className="num" data-label="Share">
                   {count(one.target)}

@@ -14,6 +14,7 @@ import { Badge, Card } from "./basics";
 import { CanaryDialog } from "./canary";
 import { EditDialog } from "./edit-dialog";
 import { EditLink } from "./edit-link";
+import { Endpoint } from "./endpoint";
 import { EndpointWeights } from "./endpoint-weights";
 import { RemoveServer } from "./remove-server";
 import { SwitchoverButton } from "./switchover";
@@ -100,7 +101,13 @@ function Row({
         <strong>{name}</strong> {kind !== "Backend" && <span className="small quiet">{kind}</span>}
         {writer && (
           <Badge tone={writer.endpoint ? "accent" : "bad"}>
-            {writer.endpoint ? `writer ${writer.endpoint}` : `no writer: ${vacancy(writer)}`}
+            {writer.endpoint ? (
+              <>
+                writer <Endpoint address={writer.endpoint} route={service.name} />
+              </>
+            ) : (
+              `no writer: ${vacancy(writer)}`
+            )}
           </Badge>
         )}
       </td>

@@ -1,7 +1,7 @@
 // Draws a service's traffic from its addresses through the nodes to its endpoints.
 import { resources } from "../api/resources";
 import type { FloatingAddress, TrafficStats } from "../api/types";
-import { percentile, perSecond } from "../state/format";
+import { percentile, perSecond, withServer } from "../state/format";
 import { addressesOf, protocolLabel } from "../state/listeners";
 import { useNodes } from "../state/live";
 import { receiversOf } from "../state/node-addresses";
@@ -159,8 +159,8 @@ export function ServiceDiagram({ service, traffic }: { service: Service; traffic
           return (
             <DiagramBox key={one.key} at={one} tone={tone} label={`Endpoint ${one.endpoint}`}>
               <div>
-                <a className="name" title={one.endpoint} href={sessions(`endpoint=${one.endpoint}`)}>
-                  {one.endpoint}
+                <a className="name" title={withServer(one)} href={sessions(`endpoint=${one.endpoint}`)}>
+                  {withServer(one)}
                 </a>
                 <Badge tone={tone}>{one.isWriter && tone === "good" ? "writer" : text}</Badge>
               </div>

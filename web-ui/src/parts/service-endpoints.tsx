@@ -69,7 +69,7 @@ export function ServiceEndpoints({
           items={traffic.endpoints}
           what="endpoints"
           text={({ endpoint, origin, standing, stats }) =>
-            `${endpoint} ${origin} ${standing} ${stats?.spec?.server ?? ""}`
+            `${withServer({ endpoint, server: stats?.spec?.server })} ${origin} ${standing}`
           }
         >
           {(shown) => (

@@ -2,13 +2,14 @@
 import type { ReactNode } from "react";
 import type { SessionGroup } from "../api/types";
 import { bytes, count, counted, moment, rate } from "../state/format";
-import { type Common, bySessions, merged } from "../state/groups";
+import type { Common } from "../state/groups";
 import { useGroups } from "../state/live";
 import { useNamespace } from "../state/objects";
 import { formatPlace, replaceQuery, usePlace } from "../state/route";
 import { useListenerLabels } from "../state/services";
 import { useBanDialog } from "./ban";
 import { Card, Fault, Loading, Segments, Warnings } from "./basics";
+import { Endpoint } from "./endpoint";
 import { Listing } from "./listing";
 import { Table } from "./table";
 
@@ -36,14 +37,21 @@ export function SessionGroups({
   paused: boolean;
   empty: ReactNode;
 }) {
-  const { data, error, isPending } = useGroups({ by: [by], namespace: useNamespace(), fieldSelector, paused });
   const { query } = usePlace();
+  const rank = query.get("rank") === "throughput" ? "throughput" : "";
+  const namespace = useNamespace();
+  const { data, error, isPending } = useGroups({
+    by: [by],
+    rank: rank || "sessions",
+    namespace,
+    fieldSelector,
+    paused,
+  });
   const listenerLabel = useListenerLabels();
   const { button, dialog } = useBanDialog();
   if (isPending) return <Loading what="groups" />;
   if (!data) return <Fault error={error} what="Failed to load session totals." />;
-  const rank = query.get("rank") === "throughput" ? "throughput" : "";
-  const groups = rank ? merged(data.items, by) : bySessions(merged(data.items, by));
+  const groups = data.items;
   const actions = (
     <>
       <span className="small quiet">as of {moment(data.at)}</span>
@@ -64,7 +72,7 @@ export function SessionGroups({
             <a
               href={formatPlace(["sessions"], { filter: `${query.get("filter") ?? ""} ${filterOf(by, value)}`.trim() })}
             >
-              {by === "listener" ? listenerLabel(value) : value}
+              {by === "listener" ? listenerLabel(value) : by === "endpoint" ? <Endpoint address={value} /> : value}
             </a>
           ) : (
             <span className="quiet">unknown</span>

@@ -6,6 +6,7 @@ import { useMay } from "../state/rights";
 import { word } from "../state/shell";
 import { switchOver, trySwitchover } from "../state/switchover";
 import { Command } from "./basics";
+import { useEndpointLabels } from "../state/server-names";
 import { ActionDialog } from "./dialog";
 
 export function SwitchoverButton({ backend }: { backend: Backend }) {
@@ -26,6 +27,7 @@ function SwitchoverDialog({ backend, onClose }: { backend: Backend; onClose: () 
   const { name = "", namespace = "" } = backend.metadata;
   const { endpoint: writer, eligible = [] } = backend.status?.writer ?? {};
   const candidates = eligible.filter((endpoint) => endpoint !== writer);
+  const labelOf = useEndpointLabels();
   const [to, setTo] = useState(candidates[0] ?? "");
   return (
     <ActionDialog
@@ -36,8 +38,8 @@ function SwitchoverDialog({ backend, onClose }: { backend: Backend; onClose: () 
       dryKey={["switchover", namespace, name, to]}
       dry={(signal) => trySwitchover(backend, to, signal)}
       act={() => switchOver(backend, to)}
-      done={`${to} is the writer of ${namespace}/${name}`}
-      quiet={`The connections to ${writer ?? "the old writer"} are closed. New connections wait, and then go to ${to}.`}
+      done={`${labelOf(to)} is the writer of ${namespace}/${name}`}
+      quiet={`The connections to ${labelOf(writer ?? "the old writer")} are closed. New connections wait, and then go to ${labelOf(to)}.`}
       onClose={onClose}
     >
       {to ? (
@@ -45,7 +47,9 @@ function SwitchoverDialog({ backend, onClose }: { backend: Backend; onClose: () 
           Next writer
           <select className="input" value={to} onChange={(event) => setTo(event.target.value)}>
             {candidates.map((endpoint) => (
-              <option key={endpoint}>{endpoint}</option>
+              <option key={endpoint} value={endpoint}>
+                {labelOf(endpoint)}
+              </option>
             ))}
           </select>
         </label>

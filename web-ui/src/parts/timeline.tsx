@@ -18,7 +18,7 @@ export function toTold(event: Event): Told {
     at: event.lastTimestamp ?? "",
     tone: event.type === "Warning" ? "warn" : ["LeaderElected", "NodeLive"].includes(event.reason ?? "") ? "good" : "info",
     title: [event.reason === "TablesActive" ? "Balancing changed" : event.reason, about?.kind && `${about.kind} ${about.namespace ? `${about.namespace}/` : ""}${about.name ?? ""}`].filter(Boolean).join(" · "),
-    text: `${event.message ?? ""}${(event.count ?? 1) > 1 ? ` (${event.count} times)` : ""}`,
+    text: `${event.message ?? ""}${(event.count ?? 1) > 1 && event.reason !== "SessionsClosed" ? ` (${event.count} times)` : ""}`,
   };
 }
 

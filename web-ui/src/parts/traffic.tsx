@@ -1,7 +1,7 @@
 // The traffic overview of the front page: current rates, routes with problems first, and history.
 import { type ReactNode, useMemo, useState } from "react";
 import { resources } from "../api/resources";
-import type { TrafficStats } from "../api/types";
+import type { Problem, TrafficStats } from "../api/types";
 import { count, counted, perSecond, rate, share } from "../state/format";
 import { useNamespace } from "../state/objects";
 import { totalsSelector, usePolledList, useRouteStats, useTotals } from "../state/stats";
@@ -37,12 +37,18 @@ const RANGES = [
 
 const DEFAULT_RANGE = "1h";
 
+/** The service or route that has a problem, if there is one. */
+function serviceOf({ service, object }: Problem): string[] {
+  const name = service ?? (object?.kind?.endsWith("Route") ? object.name : undefined);
+  return name ? [`${object?.namespace}/${name}`] : [];
+}
+
 /** The tiles, after those in `children`. */
 export function TrafficTiles({ children }: { children: ReactNode }) {
   const namespace = useNamespace();
   const totals = useTotals(namespace, DEFAULT_RANGE);
-  const routes = useRouteStats(namespace, false).data?.items;
   const { problems } = useProblems();
+  const affected = new Set(problems?.flatMap(serviceOf)).size;
   const total = totals.data?.items[0]?.status?.total;
   const { sessions = 0, errors = 0, bytesFromClient = 0, bytesFromEndpoint = 0 } = total?.rates ?? {};
   const within = namespace ? `in ${namespace}` : "in all namespaces";
@@ -55,7 +61,7 @@ export function TrafficTiles({ children }: { children: ReactNode }) {
         <Stat
           label="Problems"
           bad={problems?.some((problem) => problem.severity !== "Info") === true}
-          note={routes && `with ${counted(routes.length, "service")}`}
+          note={problems && problems.length > 0 && affected > 0 ? `in ${counted(affected, "service")}` : undefined}
         >
           {count(problems?.length)}
         </Stat>

@@ -4,6 +4,7 @@ import { resources } from "../api/resources";
 import type { Backend } from "../api/types";
 import { moment } from "../state/format";
 import { useObjects } from "../state/objects";
+import { useEndpointLabels } from "../state/server-names";
 import { Badge, Card } from "./basics";
 import { Listing } from "./listing";
 
@@ -17,13 +18,18 @@ export function vacancy(writer: Writer): string {
 
 export function Writers(): JSX.Element | null {
   const { items } = useObjects<Backend>(resources.backend);
+  const labelOf = useEndpointLabels();
   const rows = items.flatMap(({ metadata, status }) =>
     status?.writer ? [{ name: `${metadata?.namespace}/${metadata?.name}`, writer: status.writer }] : [],
   );
   if (rows.length === 0) return null;
   return (
     <Card title="Single writers" flush>
-      <Listing items={rows} what="single writers" text={({ name, writer }) => `${name} ${writer.endpoint ?? "none"}`}>
+      <Listing
+        items={rows}
+        what="single writers"
+        text={({ name, writer }) => `${name} ${labelOf(writer.endpoint ?? "none")}`}
+      >
         {(shown) => (
           <div className="table-box">
             <table className="table cards" aria-label="Single writers">
@@ -41,7 +47,7 @@ export function Writers(): JSX.Element | null {
                     <td>{name}</td>
                     <td>
                       {writer.endpoint ? (
-                        <span className="mono">{writer.endpoint}</span>
+                        <span className="mono">{labelOf(writer.endpoint)}</span>
                       ) : (
                         <>
                           <Badge tone="bad" dot>

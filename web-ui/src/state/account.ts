@@ -31,6 +31,7 @@ const CAME_FROM = "guideway.came-from";
 const ENDED = "guideway.ended";
 
 let pass: string | undefined;
+let isSigningOut = false;
 
 /** What takes this page to another node, if it has one. */
 export const currentPass = (): string | undefined => pass;
@@ -98,19 +99,31 @@ function take(who: Who): void {
 
 /** Signs in with a token. The page is then loaded anew: only who is signed in is told where the other nodes are. */
 export async function signIn(token: string): Promise<void> {
-  await ask<Who>("/sign-in", { method: "POST", headers: { Authorization: `Bearer ${token.trim()}` } });
+  // Chat programs and documents add invisible characters and line breaks to what is copied.
+  const clean = token.replace(/[\s\p{C}]/gu, "");
+  const foreign = /[^!-~]/u.exec(clean)?.[0];
+  if (foreign) throw new Error(`The token has the character “${foreign}”, which no token has. Copy it again.`);
+  await ask<Who>("/sign-in", { method: "POST", headers: { Authorization: `Bearer ${clean}` } });
   location.reload();
 }
 
 /** Ends every cookie of the token, on every node. What the page has read and what was typed goes with it; if it fails, who is
  * signed in still is, and is told so. */
 export async function signOut(): Promise<void> {
+  isSigningOut = true;
   try {
     await ask("/sign-in", { method: "DELETE" });
+    end();
   } catch (error) {
-    if (!(error instanceof ApiError && error.code === 401)) throw error;
+    if (!(error instanceof ApiError)) throw error;
+    if (error.code === 401) return end();
+    // The node clears this browser's cookie even if the cluster cannot revoke the others.
+    const hasCookie = await ask("/sign-in").then(() => true, (refusal: unknown) => !(refusal instanceof ApiError && refusal.code === 401));
+    if (hasCookie) throw error;
+    end(`You are signed out in this browser, but other sign-ins with your token stay valid until they expire: ${error.message}`);
+  } finally {
+    isSigningOut = false;
   }
-  end();
 }
 
 /** Forgets all of the session. Loading the page anew also drops what it has read. */
@@ -131,7 +144,7 @@ export function cameFrom(): string | undefined {
 }
 
 export function unauthorized(): void {
-  if (account.get().state === "in") end("Your sign-in has expired or was revoked. Sign in again.");
+  if (account.get().state === "in" && !isSigningOut) end("Your sign-in has expired or was revoked. Sign in again.");
 }
 
 async function renew(): Promise<void> {

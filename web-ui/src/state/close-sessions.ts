@@ -2,9 +2,7 @@
 import type { WriteResult } from "../api/changes";
 import { type Options, ask } from "../api/http";
 import { collection, resources } from "../api/resources";
-import type { List, Session } from "../api/types";
-
-const PAGE = 1000;
+import type { List, SessionGroup } from "../api/types";
 
 /** Without a namespace, in all that have such sessions. With a signal, it is a dry run. */
 export async function closeSessions(
@@ -13,8 +11,9 @@ export async function closeSessions(
   trying?: AbortSignal,
 ): Promise<WriteResult> {
   const options: Options = trying ? { signal: trying } : {};
-  const warnings: string[] = [];
-  for (const one of namespace ? [namespace] : await namespacesOf(fieldSelector, options)) {
+  const found = namespace ? { namespaces: [namespace], warnings: [] } : await namespacesOf(fieldSelector, options);
+  const warnings = found.namespaces.length > 0 ? [] : found.warnings;
+  for (const one of found.namespaces) {
     const answer = await ask(collection(resources.session, one), {
       ...options,
       method: "DELETE",
@@ -22,18 +21,15 @@ export async function closeSessions(
     });
     warnings.push(...answer.warnings.map((text) => (namespace ? text : `${one}: ${text}`)));
   }
-  return { warnings };
+  const done =
+    warnings.length > 0 ? "Some matching sessions may still be open" : "Sessions closed with the reason killed";
+  return { warnings, done };
 }
 
-async function namespacesOf(fieldSelector: string, options: Options): Promise<string[]> {
-  const found: string[] = [];
-  for (;;) {
-    const rest = [fieldSelector, ...found.map((name) => `metadata.namespace!=${name}`)].join(",");
-    const { body } = await ask<List<Session>>(collection(resources.session), {
-      ...options,
-      query: { fieldSelector: rest, limit: PAGE, sortBy: "age" },
-    });
-    found.push(...new Set(body.items.map(({ metadata }) => metadata?.namespace ?? "")));
-    if (!body.metadata?.continue) return found;
-  }
+async function namespacesOf(fieldSelector: string, options: Options) {
+  const { body, warnings } = await ask<List<SessionGroup>>(collection(resources.sessionGroup), {
+    ...options,
+    query: { fieldSelector, groupBy: "protocol" },
+  });
+  return { namespaces: [...new Set(body.items.map(({ metadata }) => metadata?.namespace ?? ""))], warnings };
 }

@@ -1,5 +1,5 @@
 // The filter of the Closed sessions page. Its keys are parameters of the page's URL.
-import { asNetwork, valueOf, wordsOf } from "./session-filter";
+import { asNetwork, valueOf, withField, wordsOf } from "./session-filter";
 
 export const TEXT_FILTERS = [
   { key: "address", label: "Client or source", field: "address", example: "192.0.2.7:45349" },
@@ -16,6 +16,11 @@ export const TEXT_FILTERS = [
   { key: "protocol", label: "Protocol", field: "spec.protocol", example: "TCP or UDP" },
 ] as const;
 
+export const TIME_FILTERS = [
+  { key: "since", label: "Ended since", example: "10m or 14:30" },
+  { key: "until", label: "Ended until", example: "2m or 14:32:10" },
+] as const;
+
 export const CLASSES = [
   { value: "", text: "all", term: "" },
   { value: "errors", text: "errors", term: "status.error=true" },
@@ -25,7 +30,9 @@ export const CLASSES = [
   { value: "resets", text: "resets", term: "status.outcome=Reset" },
 ] as const;
 
-export type ClosedFilter = { [Key in (typeof TEXT_FILTERS)[number]["key"] | "show"]?: string | undefined };
+export type ClosedFilter = {
+  [Key in (typeof TEXT_FILTERS)[number]["key"] | "show" | "since" | "until"]?: string | undefined;
+};
 
 export function closedSelector(filter: ClosedFilter): string {
   const terms = TEXT_FILTERS.map(({ key, field }) => {
@@ -35,10 +42,21 @@ export function closedSelector(filter: ClosedFilter): string {
   return [...terms, CLASSES.find(({ value }) => value === filter.show)?.term].filter(Boolean).join(",");
 }
 
+/** A time as the API takes it. A time of day, with or without a date, is in the browser's zone, as the table shows it. */
+export function timeOf(text = "", now = new Date()): string | undefined {
+  const [, day, hours = "", rest] = /^(?:(.+?),? )?(\d{1,2})(:\d\d(?::\d\d)?)(?: \S+)?$/.exec(text.trim()) ?? [];
+  const time = new Date(`${day ?? now.toDateString()} ${hours}${rest}`);
+  if (!rest || Number.isNaN(time.getTime())) return text.replaceAll(" ", "").replace("min", "m") || undefined;
+  if (!day && time > now) time.setDate(time.getDate() - 1);
+  return time.toISOString().replace(".000", "");
+}
+
 /** The same search as a filter of the active sessions, as far as closed ones have its fields. */
 export function closedFilterOf(text: string): ClosedFilter {
   const terms = wordsOf(text).map((word) =>
-    asNetwork(word) ? [/^(\[.*\]|[\d.]*):\d+$/.test(word) ? "address" : "client", word] : word.split("="),
+    asNetwork(word)
+      ? [/^(\[.*\]|[\d.]*):\d+$/.test(word) ? "address" : "client", word]
+      : withField(word).split(/=(.*)/, 2),
   );
   return Object.fromEntries(terms.filter(([name]) => TEXT_FILTERS.some(({ key }) => key === name))) as ClosedFilter;
 }

@@ -12,6 +12,8 @@ export interface Draft {
 
 const KEPT = "guideway.manifests";
 
+export const EXAMPLE_ADDRESS = "192.0.2.10";
+
 export const EXAMPLE = `# One or more objects, separated by ---.
 # Nothing changes until you select Apply.
 apiVersion: guideway.dev/v1alpha1
@@ -20,7 +22,7 @@ metadata:
   name: example
 spec:
   endpoints:
-    - {ip: 192.0.2.10, port: 5432}
+    - {ip: ${EXAMPLE_ADDRESS}, port: 5432}
 `;
 
 const read = (): Draft => {

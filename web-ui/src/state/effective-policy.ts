@@ -17,3 +17,19 @@ export function useEffectivePolicy(target: Target | undefined): UseQueryResult<E
     queryFn: async ({ signal }) => (await ask<EffectivePolicy>(at, { query: OWN_STATE, signal })).body.status,
   });
 }
+
+export type Allowed = NonNullable<NonNullable<EffectivePolicy["status"]>["allowed"]>;
+
+/** The limits of a namespace's ExposurePolicies: empty without any, and undefined until they are known. */
+export function useAllowed(namespace: string): Allowed | undefined {
+  const at = path(resources.effectivePolicy, `namespace.${namespace}`, namespace);
+  const { data, isError } = useQuery({
+    queryKey: ["allowed", namespace],
+    enabled: namespace !== "",
+    retry: false,
+    queryFn: async ({ signal }) =>
+      (await ask<EffectivePolicy>(at, { query: OWN_STATE, signal })).body.status?.allowed ?? {},
+  });
+  // The dry run still names what is refused.
+  return isError ? {} : data;
+}

@@ -2,6 +2,7 @@
 import { parse, stringify } from "yaml";
 import { resources } from "../api/resources";
 import type { ExposedService } from "../api/types";
+import type { Allowed } from "./effective-policy";
 import { CHECK_TYPES, settingOf } from "./field-table";
 import { word } from "./shell";
 
@@ -44,6 +45,17 @@ export const FORWARDING_MODES: [string, string][] = [
   ["", "the pool’s, or Proxy"],
   ...settingOf("BackendTrafficPolicy", "forwarding.mode").values.map((mode): [string, string] => [mode, mode]),
 ];
+
+/** The forwarding modes that a namespace may choose, and the one that is chosen now. */
+export const forwardingModesOf = ({ forwardingModes }: Allowed = {}, chosen = ""): [string, string][] =>
+  FORWARDING_MODES.filter(
+    ([mode]) => mode === "" || mode === chosen || (forwardingModes?.some((one) => one === mode) ?? true),
+  );
+
+/** The pool or address that a new service takes in a namespace that may not use the nodes' addresses. */
+export const defaultAddressOf = ({ needsAddress, addressPools = [], addresses = [] }: Allowed = {}):
+  string | undefined =>
+  needsAddress ? (addressPools[0] ?? addresses.find((range) => !/[/-]/.test(range))) : undefined;
 
 /** The label of the check's argument, for the checks that have one. */
 export const ARGUMENTS: Record<string, string | undefined> = {

@@ -1,7 +1,7 @@
 // Lays out the flow diagram. Each route has a group of rows, with its listeners on the left and its endpoints on the right.
 import type { Pool, TrafficStats } from "../api/types";
 import { indexStats, routeKey, statsKey } from "./serving";
-import { type Order, groupByRoute, severity } from "./stats-table";
+import { type Order, groupByRoute, nameOf, severity } from "./stats-table";
 
 /** Beyond this limit, a route's healthy listeners and endpoints with the least traffic are counted but not drawn. */
 export const MAX_PER_ROUTE = 8;
@@ -59,8 +59,7 @@ export function flowGroups(items: TrafficStats[], pools: Pool[], metric: Metric)
 /** `labelOf` names a listener by its address. */
 export function searchText(group: Group, labelOf: (key: string) => string): string {
   return membersOf(group)
-    .map(statsKey)
-    .flatMap((key) => [key, labelOf(key)])
+    .flatMap((stats) => [statsKey(stats), labelOf(statsKey(stats)), nameOf(stats)])
     .join(" ");
 }
 

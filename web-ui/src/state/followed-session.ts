@@ -1,82 +1,75 @@
-// Polls one session: its rates, the name that it gets when another node takes it over, and how it ended.
+// Polls one session by its ID, so that it is followed to another node, and finds out how it ended.
 import { useQuery } from "@tanstack/react-query";
-import { useEffect, useRef } from "react";
+import { useRef } from "react";
 import { ApiError, ask } from "../api/http";
 import { collection, path, resources } from "../api/resources";
 import type { ClosedSession, List, Session } from "../api/types";
-import { formatPlace } from "./route";
-import { REFRESH_EVERY } from "./session-feed";
 
 const EVERY = 1_000;
 /** Polls for the closed session, which its node reports a moment after the end, or never if the node is lost. */
 const TRIES = 30;
+/** The time that a rate of packets covers. The nodes measure only bytes. */
+const PACKET_WINDOW_MS = 3_000;
 
-const COUNTERS = ["bytesFromClient", "bytesFromEndpoint", "packetsFromClient", "packetsFromEndpoint"] as const;
+const COUNTERS = ["packetsFromClient", "packetsFromEndpoint"] as const;
 
-export type Rates = Record<(typeof COUNTERS)[number], number>;
+export type PacketRates = Record<(typeof COUNTERS)[number], number>;
 
 export interface Sample {
   session: Session;
   at: number;
 }
 
-/** The rates since the newest earlier sample that is as old as the list's window; undefined until there is one. */
-export function ratesOf(earlier: Sample[], now: Sample): Rates | undefined {
-  const before = earlier.findLast(({ at }) => now.at - at >= REFRESH_EVERY);
+/** Packets per second since the newest sample that is old enough; undefined until there is one. */
+export function packetRatesOf(earlier: Sample[], now: Sample): PacketRates | undefined {
+  const before = earlier.findLast(({ at }) => now.at - at >= PACKET_WINDOW_MS);
   if (!before) return undefined;
-  const rate = (counter: keyof Rates) =>
+  const rate = (counter: keyof PacketRates) =>
     Math.round(
       (Math.max(0, (now.session.status?.[counter] ?? 0) - (before.session.status?.[counter] ?? 0)) * 1000) /
         (now.at - before.at),
     );
-  return Object.fromEntries(COUNTERS.map((counter) => [counter, rate(counter)])) as Rates;
+  return Object.fromEntries(COUNTERS.map((counter) => [counter, rate(counter)])) as PacketRates;
 }
 
 const isNotFound = (error: unknown): boolean => error instanceof ApiError && error.code === 404;
 
-export function useFollowedSession(namespace: string, name: string) {
+/** `key` is the session's ID or one of its names. */
+export function useFollowedSession(namespace: string, key: string) {
   const samples = useRef<Sample[]>([]);
-  const isClosed = useRef<string>(undefined);
+  const isClosed = useRef(false);
   const found = useQuery({
-    queryKey: ["session", namespace, name],
+    queryKey: ["session", namespace, key],
     queryFn: async ({ signal }) => {
-      const sample = {
-        session: (await ask<Session>(path(resources.session, name, namespace), { query: { rates: false }, signal }))
-          .body,
-        at: Date.now(),
-      };
-      const earlier = samples.current.filter(({ session }) => session.metadata?.name === name);
+      // Its last name leads straight to its node. Only a miss makes all nodes search.
+      const name = samples.current.at(-1)?.session.metadata?.name ?? key;
+      const { body } = await ask<Session>(path(resources.session, name, namespace), {
+        query: { rates: false },
+        signal,
+      });
+      const sample = { session: body, at: Date.now() };
+      const earlier = samples.current.filter(({ session }) => session.metadata?.name === body.metadata?.name);
       samples.current = [...earlier.slice(-5), sample];
-      return { ...sample, rates: ratesOf(earlier, sample) };
+      return { ...sample, packetRates: packetRatesOf(earlier, sample) };
     },
     // A node that has only stalled comes back with its sessions.
-    refetchInterval: () => (isClosed.current === name ? false : EVERY),
+    refetchInterval: () => (isClosed.current ? false : EVERY),
     retry: false,
   });
   const ended = isNotFound(found.error);
-  const { spec } = found.data?.session ?? {};
-  const after = useQuery<{ closed: ClosedSession | undefined; successor: Session | undefined }>({
-    queryKey: ["session-end", namespace, name],
+  const closed = useQuery<ClosedSession[]>({
+    queryKey: ["session-end", namespace, key],
     enabled: ended,
-    refetchInterval: ({ state }) => (state.data?.closed || state.dataUpdateCount >= TRIES ? false : EVERY),
+    refetchInterval: ({ state }) => (state.data?.length || state.dataUpdateCount >= TRIES ? false : EVERY),
     queryFn: async ({ signal }) => {
-      const first = async <T>(at: string, fieldSelector: string) =>
-        (await ask<List<T>>(at, { query: { fieldSelector }, signal })).body.items[0];
-      const closed = await first<ClosedSession>(collection(resources.closedSession, namespace), `spec.session=${name}`);
-      if (closed) isClosed.current = name;
-      const same = spec && `spec.client=${spec.client},spec.protocol=${spec.protocol},spec.route=${spec.route ?? ""}`;
-      return {
-        closed,
-        successor:
-          !closed && same && spec.route
-            ? await first<Session>(collection(resources.session, namespace), same)
-            : undefined,
-      };
+      const query = { fieldSelector: `${key.includes("-") ? "spec.session" : "status.id"}=${key}` };
+      const { body } = await ask<List<ClosedSession>>(collection(resources.closedSession, namespace), {
+        query,
+        signal,
+      });
+      isClosed.current = body.items.length > 0;
+      return body.items;
     },
   });
-  const successor = (ended ? after.data : undefined)?.successor?.metadata?.name;
-  useEffect(() => {
-    if (successor && successor !== name) location.replace(formatPlace(["sessions", namespace, successor]));
-  }, [name, namespace, successor]);
-  return { found, ended, closed: after.data?.closed };
+  return { found, ended, closed: closed.data?.[0] };
 }

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
 import type { SessionGroup } from "../api/types";
 import { count } from "./format";
-import { groupsCommand, merged, told } from "./groups";
+import { byThroughput, groupsCommand, merged, told } from "./groups";
 
 const group = (namespace: string, node: string | undefined, sessions: number, rate: number): SessionGroup => ({
   metadata: { namespace, uid: `sessiongroup-${namespace}/${node ?? ""}` } as SessionGroup["metadata"] & object,
@@ -10,8 +10,8 @@ const group = (namespace: string, node: string | undefined, sessions: number, ra
 });
 
 describe("groups of sessions", () => {
-  it("are one for each value, whatever the namespace, and the busiest come first", () => {
-    const all = merged([group("a", "node-1", 1, 50), group("a", "node-2", 2, 40), group("b", "node-2", 3, 30), group("b", undefined, 4, 1)], "node");
+  it("are one for each value, and the busiest come first", () => {
+    const all = byThroughput(merged([group("a", "node-1", 1, 50), group("a", "node-2", 2, 40), group("b", "node-2", 3, 30), group("b", undefined, 4, 1)], "node"));
     expect(all.map(({ spec, status }) => [spec?.node, status?.sessions])).toEqual([["node-2", 5], ["node-1", 1], [undefined, 4]]);
     expect(all[0]?.status).toEqual({ sessions: 5, bytesFromClient: 700, bytesFromEndpoint: 70, rates: { bytesFromClient: 70, bytesFromEndpoint: 2 } });
   });
@@ -23,8 +23,8 @@ describe("groups of sessions", () => {
   });
 
   it("are what the command asks for", () => {
-    expect(groupsCommand(["client", "listener"], undefined)).toBe("kubectl get --raw '/apis/guideway.dev/v1alpha1/sessiongroups?groupBy=client,listener'");
-    const selected = groupsCommand(["node"], "shop", "spec.client=10.0.0.0/8,spec.sni=it's");
-    expect(selected).toContain("/namespaces/shop/sessiongroups?groupBy=node&fieldSelector=spec.client%3D10.0.0.0%2F8%2Cspec.sni%3Dit%27s'");
+    expect(groupsCommand("client", "sessions", undefined)).toBe("kubectl get --raw '/apis/guideway.dev/v1alpha1/sessiongroups?groupBy=client&rankBy=sessions&acrossNamespaces=true'");
+    const selected = groupsCommand("node", "throughput", "shop", "spec.client=10.0.0.0/8,spec.sni=it's");
+    expect(selected).toContain("/namespaces/shop/sessiongroups?groupBy=node&rankBy=throughput&acrossNamespaces=true&fieldSelector=spec.client%3D10.0.0.0%2F8%2Cspec.sni%3Dit%27s'");
   });
 });

@@ -6,6 +6,8 @@ import { quoted } from "./shell";
 /** What sessions can have in common. */
 export type Common = "client" | "endpoint" | "listener" | "node" | "protocol" | "route";
 
+export type Rank = "sessions" | "throughput";
+
 /** Bytes a second, both ways together. */
 export const passing = ({ status }: SessionGroup): number => (status?.rates?.bytesFromClient ?? 0) + (status?.rates?.bytesFromEndpoint ?? 0);
 
@@ -17,7 +19,7 @@ export const byThroughput = (groups: SessionGroup[]): SessionGroup[] =>
 export const bySessions = (groups: SessionGroup[]): SessionGroup[] =>
   groups.toSorted((one, other) => (other.status?.sessions ?? 0) - (one.status?.sessions ?? 0) || JSON.stringify(one.spec).localeCompare(JSON.stringify(other.spec)));
 
-/** One group for each value: the server has one for each namespace too. */
+/** One group for each value of one of the fields by which they were grouped. */
 export function merged(groups: SessionGroup[], by: Common): SessionGroup[] {
   const found = new Map<string, SessionGroup>();
   for (const group of groups) {
@@ -25,7 +27,7 @@ export function merged(groups: SessionGroup[], by: Common): SessionGroup[] {
     const before = found.get(value);
     found.set(value, before ? { ...before, status: added(before.status, group.status) } : group);
   }
-  return byThroughput([...found.values()]);
+  return [...found.values()];
 }
 
 type Sums = NonNullable<SessionGroup["status"]>;
@@ -51,8 +53,8 @@ export function told(sum: number, look: { warnings: string[] } | undefined, form
 }
 
 /** Shows the same groups in a terminal. `kubectl get sessiongroups` has no way to say by what to group. */
-export function groupsCommand(by: Common[], namespace: string | undefined, fieldSelector = ""): string {
+export function groupsCommand(by: Common, rank: Rank, namespace: string | undefined, fieldSelector = ""): string {
   // In quotes of a shell.
   const selected = fieldSelector ? `&fieldSelector=${encodeURIComponent(fieldSelector).replaceAll("'", "%27")}` : "";
-  return `kubectl get --raw ${quoted(`${collection(resources.sessionGroup, namespace)}?groupBy=${by.join(",")}${selected}`)}`;
+  return `kubectl get --raw ${quoted(`${collection(resources.sessionGroup, namespace)}?groupBy=${by}&rankBy=${rank}&acrossNamespaces=true${selected}`)}`;
 }

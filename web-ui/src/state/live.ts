@@ -5,7 +5,7 @@ import { OWN_STATE, ask } from "../api/http";
 import { path, resources } from "../api/resources";
 import type { EndpointHealth, Event, Node, Pool, SessionGroup } from "../api/types";
 import { type Shown, showing, useFollowed } from "./followed";
-import { type Common, byThroughput } from "./groups";
+import { type Common, type Rank, bySessions, byThroughput } from "./groups";
 import { useNamespace } from "./objects";
 import { useMay } from "./rights";
 
@@ -35,20 +35,21 @@ export const useHealths = () => useFollowed<EndpointHealth>({ resource: resource
 
 export interface GroupQuery {
   by: Common[];
+  rank?: Rank;
   namespace: string | undefined;
   fieldSelector?: string | undefined;
   paused?: boolean;
 }
 
-/** Live sessions, added up by the server; those through which most passes come first. */
-export function useGroups({ by, namespace, fieldSelector, paused = false }: GroupQuery) {
-  const query = { groupBy: by.join(","), fieldSelector: fieldSelector || undefined };
+/** Live sessions, summed and ranked by the nodes. A watch does not keep their order. */
+export function useGroups({ by, rank = "sessions", namespace, fieldSelector, paused = false }: GroupQuery) {
+  const query = { groupBy: by.join(","), rankBy: rank, acrossNamespaces: true, fieldSelector: fieldSelector || undefined };
   const { data, error, isPending } = useFollowed<SessionGroup>({ resource: resources.sessionGroup, namespace, query });
   const [shown, setShown] = useState<Shown<SessionGroup>>();
   const next = showing(shown, JSON.stringify([namespace, query]), data, paused);
   if (next !== shown) setShown(next);
   const look = next?.look;
-  const sorted = useMemo(() => look && { ...look, items: byThroughput(look.items) }, [look]);
+  const sorted = useMemo(() => look && { ...look, items: (rank === "sessions" ? bySessions : byThroughput)(look.items) }, [look, rank]);
   return { data: sorted, error, isPending: isPending && !sorted };
 }
 

@@ -26,9 +26,16 @@ function pageOf(command: string, route: string | undefined): Piece | undefined {
   return backend ? link("Switch over on its service’s page", "services", { search: backend }) : undefined;
 }
 
+/** Advice to use a flag or a parameter for which the dashboard has no control. The rest of each message has another remedy. */
+const TERMINAL_ADVICE = [
+  "\nTo apply it anyway, use --force, or the parameter ignoreProblems=true.",
+  ", or use --force (the field force)",
+  "; use resourceVersion=0 to read this node's local state",
+];
+
 /** Commands without a page, such as those to run on a node's or an endpoint's host, stay code. */
 export function pieces(message: string, route?: string): Piece[] {
-  return message
+  return TERMINAL_ADVICE.reduce((text, advice) => text.replaceAll(advice, ""), message)
     .split(/`([^`]+)`/)
     .map((text, index) => (index % 2 === 0 ? { text } : (pageOf(text, route) ?? { code: text })));
 }

@@ -48,3 +48,13 @@ it("takes values as the table shows them", () => {
   expect(parseFilter("bytes>1.5 KiB").fieldSelector).toBe(parseFilter("bytes>1536").fieldSelector);
   expect(parseFilter("bytes>1KiB").fieldSelector).toContain("1024");
 });
+
+it.each([
+  ["web-1=10.0.0.11:80", "spec.endpoint=10.0.0.11:80"],
+  ["db=[fd00::1]:5432", "spec.endpoint=[fd00::1]:5432"],
+  ["endpoint=web-1=10.0.0.11:80", "spec.endpoint=10.0.0.11:80"],
+  ["client=10.0.0.7:4711", "spec.client=10.0.0.7:4711"],
+  ["shop/web TCP box-1", "spec.route=shop/web,spec.protocol=TCP,spec.node=box-1"],
+  ["established round robin", "status.state=Established,status.choice.reason=roundrobin"],
+  ["10.0.0.0/8", "spec.client=10.0.0.0/8"],
+])("takes the pasted cells %s", (text, fieldSelector) => expect(parseFilter(text, ["box-1"]).fieldSelector).toBe(fieldSelector));

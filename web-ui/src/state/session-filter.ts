@@ -26,6 +26,7 @@ const CHANGING = [...MEASURED, "state", "survives"];
 const ADDRESSES = ["client", "endpoint", "source", "address", "failed"];
 /** The headings of the table that are no field's name. */
 const HEADINGS: Record<string, string | undefined> = { proto: "protocol", chosen: "why" };
+const STATES = ["Greeting", "Connecting", "Established", "HalfClosed"];
 const ANSWERS: Record<string, string | undefined> = { yes: "true", no: "false" };
 
 export const FILTER_WORDS = [...Object.keys(FIELDS), ...MEASURED];
@@ -40,10 +41,10 @@ export interface SessionFilter {
 
 /** `client=10.0.0.0/8 node!=a age>5m`; an address alone, also the beginning of one, is a client's. With a port it may come from a
  * server's log, so it is also compared with the source. */
-export function parseFilter(text: string): SessionFilter {
+export function parseFilter(text: string, nodes: (string | undefined)[] = []): SessionFilter {
   const terms: string[] = [];
   let watchable = true;
-  for (const word of wordsOf(text)) {
+  for (const word of wordsOf(text).map((word) => withField(word, nodes))) {
     const match = /^([a-z]+)(!=|=|>|<)(.+)$/i.exec(word);
     if (!match) {
       const client = asNetwork(word);
@@ -68,18 +69,30 @@ export function parseFilter(text: string): SessionFilter {
   return { fieldSelector: terms.join(","), watchable };
 }
 
+/** Gives its field to a value that was pasted from the table without one. */
+export function withField(word: string, nodes: (string | undefined)[] = []): string {
+  const [, server = "", address] = /^([\w.-]+)=(.+:\d+)$/.exec(word) ?? [];
+  if (address && !FILTER_WORDS.includes(server.toLowerCase())) return `endpoint=${address}`;
+  if (nodes.includes(word)) return `node=${word}`;
+  if (/^(tcp|udp)$/i.test(word)) return `protocol=${word}`;
+  if (/^[\w.-]+\/[\w.-]+$/.test(word) && !asNetwork(word)) return `route=${word}`;
+  if (STATES.includes(valueOf("state", word))) return `state=${word}`;
+  return Object.hasOwn(CHOICES, valueOf("why", word)) ? `why=${word}` : word;
+}
+
 /** The terms of a filter. The table writes some values with a space: `1.5 KiB`, `5m 3s` and `round robin`. */
 export function wordsOf(text: string): string[] {
-  const spaced = /(?<=bytes[<>][\d.]+) (?=[KMGT]?i?B\b)|(?<=(?:age|idle)[<>][\ddhm]+) (?=\d+[hms]\b)|(?<==round) (?=robin)|(?<==least) (?=conn)|(?<==other) (?=node\b(?!=))|(?<==QUIC) (?=ID)/gi;
+  const spaced = /(?<=bytes[<>][\d.]+) (?=[KMGT]?i?B\b)|(?<=(?:age|idle)[<>][\ddhm]+) (?=\d+[hms]\b)|(?<=\bround) (?=robin)|(?<=\bleast) (?=conn)|(?<=\bother) (?=node\b(?!=))|(?<=\bQUIC) (?=ID)/gi;
   return text.replace(spaced, "").split(/[\s,]+/).filter(Boolean);
 }
 
 /** The API's form of a value, which may be written as the table shows it. */
 export function valueOf(name: string, value: string): string {
   const isLabel = (label = "") => label.replaceAll(" ", "").toLowerCase() === value.toLowerCase();
-  if (ADDRESSES.includes(name)) return asNetwork(value) ?? value;
+  const address = value.replace(/^[^=]+=/, "");
+  if (ADDRESSES.includes(name)) return asNetwork(address) ?? address;
   if (name === "why") return Object.keys(CHOICES).find((reason) => isLabel(CHOICES[reason]?.label)) ?? value;
-  if (name === "state") return ["Greeting", "HalfClosed"].find((state) => isLabel(stateLabel(state))) ?? value;
+  if (name === "state") return STATES.find((state) => isLabel(stateLabel(state))) ?? value;
   if (name === "survives") return ANSWERS[value] ?? value;
   if (name === "protocol") return value.toUpperCase();
   const [, amount, unit = ""] = (name === "bytes" && /^([\d.]+)(?:([KMGT])i)?B$/i.exec(value)) || [];

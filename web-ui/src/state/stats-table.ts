@@ -1,6 +1,7 @@
 // Groups, orders and charts TrafficStats.
 import type { TrafficStats } from "../api/types";
 import type { ClosedFilter } from "./closed-filter";
+import { withServer } from "./format";
 
 type Status = NonNullable<TrafficStats["status"]>;
 export type Counters = NonNullable<Status["total"]>;
@@ -14,7 +15,7 @@ export interface RouteStats {
 /** Negative if `one` comes first. */
 export type Order = (one: TrafficStats, other: TrafficStats) => number;
 
-export const nameOf = ({ spec }: TrafficStats): string => spec?.endpoint ?? spec?.route ?? "";
+export const nameOf = ({ spec }: TrafficStats): string => withServer(spec) ?? spec?.route ?? "";
 
 /** Bytes per second in both directions. */
 export const throughput = ({ status }: TrafficStats): number =>
@@ -74,7 +75,7 @@ export function groupByRoute(items: TrafficStats[], order: Order, search = ""): 
     if (endpoint.spec?.scope === "Endpoint") routes.get(keyOf(endpoint))?.endpoints.push(endpoint);
   const wanted = search.trim().toLowerCase();
   return [...routes.values()].filter(({ route, endpoints }) =>
-    [route, ...endpoints].some((one) => nameOf(one).includes(wanted)),
+    [route, ...endpoints].some((one) => nameOf(one).toLowerCase().includes(wanted)),
   );
 }
 

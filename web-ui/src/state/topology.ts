@@ -153,6 +153,7 @@ export const originOf = (ref: { kind?: string | undefined; namespace?: string | 
 export interface EndpointShare {
   hasNoWeight?: boolean;
   endpoint: string;
+  server?: string;
   origin: string;
   standing: string;
   /** Share of the table that leads here. */
@@ -185,7 +186,7 @@ export function endpointShares(route: AnyRoute, pool: Pool, backends: Backend[])
     }
     const rows = one.rows ?? 0;
     const hasNoWeight = one.standing !== "Ready" && (ref?.weight === 0 || weightsOf(origin, backends)?.get(one.endpoint ?? "") === 0);
-    return { endpoint: one.endpoint ?? "", origin, standing: one.standing ?? "", actual: whole > 0 ? rows / whole : 0, rows, meant, ...(hasNoWeight && { hasNoWeight }) };
+    return { endpoint: one.endpoint ?? "", ...(one.server && { server: one.server }), origin, standing: one.standing ?? "", actual: whole > 0 ? rows / whole : 0, rows, meant, ...(hasNoWeight && { hasNoWeight }) };
   });
 }
 

@@ -68,19 +68,6 @@ fn cluster_cannot_impersonate_a_site(boxes: &Boxes, home: &str) {
     assert!(page.contains("net_error -2") && !page.contains("s_server"), "{page}");
 }
 
-/// Waits until the browser's script asks for a step.
-fn wait_asked(browser: &mut Process, step: &str) {
-    while !browser.output().iter().any(|line| line.contains(step)) {
-        assert!(browser.exited().is_none(), "{}", browser.output().join("\n"));
-        let printed = browser.output().len();
-        wait::until(step, || {
-            (browser.output().len() > printed || browser.exited().is_some())
-                .then_some(())
-                .ok_or_else(|| browser.tail())
-        });
-    }
-}
-
 #[test]
 fn a_browser_follows_a_client_from_the_servers_log_through_a_power_cut() {
     let boxes = Boxes::make(4);
@@ -131,13 +118,13 @@ fn a_browser_follows_a_client_from_the_servers_log_through_a_power_cut() {
     let command = [script, "--e2e".to_owned(), "on-call".to_owned()];
     let mut browser = Process::start("env", variables.into_iter().chain(boxes.inside(4)).chain(command));
 
-    wait_asked(&mut browser, "cut the power");
+    browser.wait_for_line("cut the power");
     boxes.on_switch(&format!("ip link set port{owner} down"));
     running.remove(usize::from(owner) - 1).end(Signal::KILL);
-    wait_asked(&mut browser, "restore the power");
+    browser.wait_for_line("restore the power");
     boxes.on_switch(&format!("ip link set port{owner} up"));
     running.push(boxes.start(owner, RUN));
-    wait_asked(&mut browser, "1 passed");
+    browser.wait_for_line("1 passed");
 
     let closed =
         format!("guideway get closedsessions -A --field-selector status.sourceAddress={logged},spec.port={PORT}");
