@@ -97,19 +97,21 @@ fn mac_address(site: &Site, node: u8, interface: &str) -> String {
     text.trim().to_owned()
 }
 
-/// The follower takes the leader's address too, and gives it up once it has no leader. The clients send nothing meanwhile, so only an
-/// announcement can correct their ARP entry.
+/// The follower may take the leader's address too, and gives it up once it has no leader. That is a race, so the test sets the ARP entry
+/// that it leaves behind. The clients send nothing meanwhile, so only an announcement can correct it.
 pub(crate) fn clients_return_from_a_node_that_claimed_the_address_and_gave_it_up(site: &mut Site) {
     let (routes, address) = (routes(site), site.addresses[IPV4]);
     let (leader, follower) = load_follower(site);
     site.lab.move_to(address, leader);
     wait_until_served_without(site, &routes, follower, FIRST);
     cut_apart(site, &[("eth1", "second"), ("eth0", "port")]);
-    wait::until_equal("the follower's claim", &true, || {
-        site.lab.holders(address).contains(&follower)
-    });
+    wait_until_unready(site, follower);
     wait::until_equal("the holders", &vec![leader], || site.lab.holders(address));
-    let owner = mac_address(site, leader, "eth0");
+    let [owner, rival] = [leader, follower].map(|node| mac_address(site, node, "eth0"));
+    let mislead = format!(
+        "ip neighbour change {address} lladdr {rival} nud stale dev $(ip -o route get {address} | cut -d' ' -f3)"
+    );
+    site.lab.must(OUTSIDE, &mislead);
     wait::until("the clients' ARP entry", || {
         let entry = site.lab.must(OUTSIDE, &format!("ip neighbour show {address}"));
         entry.contains(&owner).then_some(()).ok_or(entry)
