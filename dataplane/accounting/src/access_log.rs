@@ -8,10 +8,13 @@
 //! dropped.
 
 pub(crate) mod config;
+mod json;
 pub(crate) mod line;
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
+use std::iter;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex};
@@ -22,14 +25,17 @@ use guideway_log_file::{LogFile, Readers};
 use metrics::Counter;
 
 use crate::access_log::config::{AccessLogConfig, AccessLogTarget};
+use crate::access_log::json::JsonLines;
 use crate::access_log::line::Line;
 use crate::shares::Shares;
 use crate::traffic::lock;
 
 /// Lines per batch. A full batch is flushed at once, others a few times a second.
 const BATCH: usize = 64;
-/// Batches of one namespace that may wait for the writer: 16 384 lines. Beyond them its lines are dropped and counted.
-const QUEUE: usize = 256;
+/// Batches of one namespace that may wait for the writer: 65 536 lines. Beyond them its lines are dropped and counted.
+const QUEUE: usize = 1024;
+/// The writer gathers queued batches up to this size, because each write also checks the file and its disk.
+const WRITE_BYTES: usize = 128 * 1024;
 /// How soon an idle writer notices that its file has been renamed.
 const REOPEN_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -148,8 +154,8 @@ impl Batch {
     /// Passes the lines to the writer, or drops those of the namespace with the most and keeps the others.
     fn send(&mut self) {
         let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
-        for line in &self.lines {
-            *counts.entry(line.names.namespace()).or_default() += 1;
+        for run in self.lines.chunk_by(|one, other| Arc::ptr_eq(&one.names, &other.names)) {
+            *counts.entry(run[0].names.namespace()).or_default() += run.len() as u64;
         }
         let Some((namespace, own)) = counts.into_iter().max_by_key(|(_, count)| *count) else {
             return;
@@ -183,6 +189,18 @@ impl Output {
     }
 }
 
+/// The server names of one write, by endpoint and route. A lookup in the configuration is linear in the route's endpoints.
+#[derive(Default)]
+struct KnownServers(BTreeMap<(SocketAddr, Arc<str>), Option<String>>);
+
+impl KnownServers {
+    fn name_of(&mut self, line: &Line, config: &AccessLogConfig) -> Option<&str> {
+        let (servers, endpoint) = config.servers.as_ref().zip(line.endpoint)?;
+        let known = self.0.entry((endpoint, Arc::clone(&line.names.route)));
+        (known.or_insert_with(|| servers.name(&line.names.route, endpoint))).as_deref()
+    }
+}
+
 fn write_lines(
     queue: &Receiver<Queued>,
     shares: &Mutex<Shares>,
@@ -190,10 +208,10 @@ fn write_lines(
     config: &AccessLogConfig,
     dropped: &Counter,
 ) {
-    let mut text = Vec::new();
+    let mut json = JsonLines::default();
     let mut failing = false;
     loop {
-        let (namespace, lines) = match (queue.recv_timeout(REOPEN_INTERVAL), &mut output) {
+        let first = match (queue.recv_timeout(REOPEN_INTERVAL), &mut output) {
             (Ok(queued), _) => queued,
             (Err(RecvTimeoutError::Disconnected), _) => return,
             (Err(RecvTimeoutError::Timeout), Output::File(file)) => {
@@ -202,20 +220,25 @@ fn write_lines(
             }
             (Err(RecvTimeoutError::Timeout), Output::None | Output::Stdout(_)) => continue,
         };
-        lock(shares).release(&namespace);
-        text.clear();
-        for line in &lines {
-            let server = config.servers.as_ref().zip(line.endpoint);
-            let server = server.and_then(|(servers, endpoint)| servers.name(&line.names.route, endpoint));
-            line.write(server.as_deref(), &mut text);
+        json.text.clear();
+        let (mut servers, mut count) = (KnownServers::default(), 0);
+        for (namespace, lines) in iter::once(first).chain(queue.try_iter()) {
+            lock(shares).release(&namespace);
+            count += lines.len() as u64;
+            for line in &lines {
+                json.push(line, servers.name_of(line, config));
+            }
+            if json.text.len() >= WRITE_BYTES {
+                break;
+            }
         }
         if let Some(sink) = &config.sink {
-            sink.send(&text);
+            sink.send(&json.text);
         }
-        match output.write(&text) {
+        match output.write(&json.text) {
             Ok(()) => failing = false,
             Err(error) => {
-                dropped.increment(lines.len() as u64);
+                dropped.increment(count);
                 if !failing {
                     tracing::error!(%error, "failed to write the access log; lines are dropped and counted");
                 }
@@ -234,7 +257,7 @@ mod tests {
     use super::*;
     use crate::traffic::tests::names_of;
 
-    fn line(route: &str) -> Line {
+    pub(super) fn line(route: &str) -> Line {
         Line {
             time: SystemTime::UNIX_EPOCH,
             id: None,
