@@ -179,7 +179,7 @@ impl EndpointProbes {
             .take()
             .map_or(0, |next| due.partition_point(|key| *key < next));
         due.rotate_left(served);
-        let (mut sent, mut missed_hosts) = (0, BTreeSet::new());
+        let (mut sent, mut missed_hosts, nodes) = (0, BTreeSet::new(), answering_nodes(inputs));
         for key @ (endpoint, listener) in due {
             if sent == AT_ONCE {
                 self.resume_at = Some(key);
@@ -190,7 +190,7 @@ impl EndpointProbes {
                 continue;
             };
             let (evidence, unanswered) = (probe.evidence, probe.unanswered);
-            sent += usize::from(probe.step(program, inputs, (endpoint, sources), now));
+            sent += usize::from(probe.step(program, inputs, (endpoint, sources), nodes, now));
             self.has_news |= probe.evidence != evidence;
             if evidence == Evidence::Answered && (unanswered, probe.unanswered) == (0, 1) {
                 missed_hosts.insert(endpoint.ip());
@@ -313,6 +313,7 @@ impl SourceProbe {
         program: &mut Program,
         inputs: &Inputs,
         (endpoint, sources): (SocketAddr, &[IpAddr]),
+        nodes: u32,
         now: i64,
     ) -> bool {
         let is_local = (program.routes.endpoint_path(endpoint.ip())).is_some_and(|path| path.is_local());
@@ -327,7 +328,6 @@ impl SourceProbe {
         if is_local {
             self.reached();
         }
-        let nodes = answering_nodes(inputs);
         let limit = if nodes > 1 && !is_local {
             MISSES_PER_NODE * nodes
         } else {

@@ -184,9 +184,11 @@ impl Inputs {
 
     /// Whether replies to this node's NAT source addresses may arrive at other nodes, as with BGP.
     pub(super) fn shares_sources(&self) -> bool {
-        self.own_sources()
-            .chain(self.listener_sources())
-            .any(|source| self.connected().any(|(_, status)| status.held.contains(&source)))
+        let is_shared = |source: IpAddr| self.connected().any(|(_, status)| status.held.contains(&source));
+        // Finding the listeners' sources visits every service.
+        let may_share = |address: &IpAddr| is_shared(*address) && self.is_listener_source(*address);
+        self.own_sources().any(is_shared)
+            || (self.cluster.held.iter().any(may_share) && self.listener_sources().into_iter().any(is_shared))
     }
 
     /// Whether a flow's carrier is a peer that answers and has the flow's address, and so lists the session.
