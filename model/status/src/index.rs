@@ -90,6 +90,8 @@ pub struct Index {
     pub policies_of_target: Edges<ObjectKey, Precedence>,
     /// EndpointSlices and Backends by endpoint address.
     pub holders_of_ip: Edges<IpAddr, ObjectKey>,
+    /// The Backends with an endpoint that has this `server` name or host name, in lower case.
+    pub holders_of_server: Edges<String, ObjectKey>,
     /// Lower-case DNS names by resolved address.
     pub names_of_ip: Edges<IpAddr, String>,
     /// Drains of an endpoint, by its address.

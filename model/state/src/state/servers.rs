@@ -8,7 +8,7 @@ use guideway_resources::kind::Kind;
 use guideway_resources::mirror::has_direct_return;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
-use guideway_resources::resource::{Backend, EndpointSlice};
+use guideway_resources::resource::{BackendEndpoint, EndpointSlice};
 use guideway_status::index::backend_key;
 use guideway_status::view::StateView;
 
@@ -62,17 +62,88 @@ impl State {
     /// The endpoints of a Backend; none for another kind.
     pub fn backend_servers<'a>(&'a self, holder: &'a Object) -> Vec<ServerEndpoint<'a>> {
         match holder {
-            Object::Backend(backend) => Vec::from_iter(self.of_backend(holder, backend)),
+            Object::Backend(_) => self.endpoints_listed_by([holder], |_| true),
             _ => Vec::new(),
         }
     }
 
     /// The endpoints of a namespace, or of all. Linear in their number.
     pub fn server_endpoints<'a>(&'a self, namespace: Option<&'a str>) -> Vec<ServerEndpoint<'a>> {
+        let holders = HOLDERS.into_iter().flat_map(|kind| self.list(kind, namespace, None));
+        self.endpoints_listed_by(holders, |_| true)
+    }
+
+    /// The endpoints of the servers with this name, host name or IP address. An address stands for all of a server with a name,
+    /// and `IP:PORT` for that endpoint alone.
+    pub fn endpoints_of_server<'a>(&'a self, namespace: Option<&'a str>, name: &str) -> Vec<ServerEndpoint<'a>> {
+        let address = name.parse::<SocketAddr>().ok();
+        let ip = (address.map(|address| address.ip()).or(name.parse().ok())).map(|ip| ip.to_canonical());
+        let mut holders = self.holders_named(name);
+        holders.extend(ip.into_iter().flat_map(|ip| self.holders_at(ip)));
+        let may_be_named = |listed: &BackendEndpoint| {
+            listed.server.as_deref() == Some(name)
+                || (listed.hostname.as_ref()).is_some_and(|own| ip.is_some() || own.eq_ignore_ascii_case(name))
+                || (ip.is_some() && listed.ip.map(|own| own.to_canonical()) == ip)
+        };
+        let mut found = self.endpoints_listed_by(self.holders_in(namespace, &holders), may_be_named);
+        if let Some(address) = address {
+            found.retain(|endpoint| endpoint.address == address);
+            return found;
+        }
+        let is_named = |endpoint: &ServerEndpoint<'_>| {
+            endpoint.name == Some(name)
+                || endpoint.hostname.is_some_and(|own| own.eq_ignore_ascii_case(name))
+                || Some(endpoint.address.ip()) == ip
+        };
+        found.retain(is_named);
+        let servers = BTreeSet::from_iter((found.iter()).filter_map(|one| Some((one.namespace(), one.name?))));
+        if servers.iter().all(|(_, server)| *server == name) {
+            return found;
+        }
+        holders.extend(servers.iter().flat_map(|(_, server)| self.holders_named(server)));
+        let may_belong = |listed: &BackendEndpoint| {
+            may_be_named(listed) || (servers.iter()).any(|(_, server)| listed.server.as_deref() == Some(server))
+        };
+        let mut found = self.endpoints_listed_by(self.holders_in(namespace, &holders), may_belong);
+        found.retain(|endpoint| {
+            is_named(endpoint) || (endpoint.name).is_some_and(|own| servers.contains(&(endpoint.namespace(), own)))
+        });
+        found
+    }
+
+    /// The Backends that may have an endpoint with this `server` name or host name.
+    fn holders_named(&self, name: &str) -> BTreeSet<ObjectKey> {
+        let name = name.to_ascii_lowercase();
+        self.index.holders_of_server.of(&name).cloned().collect()
+    }
+
+    /// The objects that list an address, or a DNS name that has it.
+    fn holders_at(&self, ip: IpAddr) -> Vec<ObjectKey> {
+        let by_name = (self.index.names_of_ip.of(&ip)).flat_map(|hostname| self.users_of_name(hostname));
+        self.index.holders_of_ip.of(&ip).cloned().chain(by_name).collect()
+    }
+
+    /// These objects of a namespace, or of all, in the order of [`State::server_endpoints`].
+    fn holders_in<'a>(&'a self, namespace: Option<&str>, keys: &BTreeSet<ObjectKey>) -> Vec<&'a Object> {
+        let of_kind = |kind| keys.iter().filter(move |key| key.kind == kind);
+        let keys = HOLDERS.into_iter().flat_map(of_kind);
+        let visible = keys.filter(|key| namespace.is_none_or(|namespace| key.namespace == namespace));
+        visible.filter_map(|key| self.get(key)).collect()
+    }
+
+    /// The endpoints of some objects. Of a Backend, only the entries that are `wanted` count.
+    fn endpoints_listed_by<'a>(
+        &'a self,
+        holders: impl IntoIterator<Item = &'a Object>,
+        wanted: impl Fn(&BackendEndpoint) -> bool,
+    ) -> Vec<ServerEndpoint<'a>> {
         let mut all = Vec::new();
-        for holder in HOLDERS.into_iter().flat_map(|kind| self.list(kind, namespace, None)) {
+        for holder in holders {
             match holder {
-                Object::Backend(backend) => all.extend(self.of_backend(holder, backend)),
+                Object::Backend(backend) => {
+                    let entries = backend.spec.endpoints.iter().filter(|listed| wanted(listed));
+                    all.extend(entries.flat_map(|listed| self.of_entry(holder, listed)));
+                }
                 Object::EndpointSlice(slice) => all.extend(self.of_slice(holder, slice)),
                 Object::Endpoints(endpoints) => {
                     all.extend(endpoints.slices().flat_map(|slice| self.of_slice(holder, &slice)));
@@ -87,28 +158,6 @@ impl State {
                 _ => {}
             }
         }
-        all
-    }
-
-    /// The endpoints of the servers with this name, host name or IP address. An address stands for all of a server with a name,
-    /// and `IP:PORT` for that endpoint alone.
-    pub fn endpoints_of_server<'a>(&'a self, namespace: Option<&'a str>, name: &str) -> Vec<ServerEndpoint<'a>> {
-        let mut all = self.server_endpoints(namespace);
-        if let Ok(address) = name.parse::<SocketAddr>() {
-            all.retain(|endpoint| endpoint.address == address);
-            return all;
-        }
-        let ip = name.parse::<IpAddr>().ok().map(|ip| ip.to_canonical());
-        let is_named = |endpoint: &ServerEndpoint<'_>| {
-            endpoint.name == Some(name)
-                || endpoint.hostname.is_some_and(|own| own.eq_ignore_ascii_case(name))
-                || Some(endpoint.address.ip()) == ip
-        };
-        let matches = all.iter().filter(|endpoint| is_named(endpoint));
-        let servers = BTreeSet::from_iter(matches.filter_map(|endpoint| Some((endpoint.namespace(), endpoint.name?))));
-        all.retain(|endpoint| {
-            is_named(endpoint) || (endpoint.name).is_some_and(|own| servers.contains(&(endpoint.namespace(), own)))
-        });
         all
     }
 
@@ -221,15 +270,17 @@ impl State {
         HOLDERS.contains(&kind)
     }
 
-    fn of_backend<'a>(&'a self, holder: &'a Object, backend: &'a Backend) -> impl Iterator<Item = ServerEndpoint<'a>> {
-        backend.spec.endpoints.iter().flat_map(move |listed| {
-            (self.names.expand(listed).into_iter()).map(move |found| ServerEndpoint {
-                address: found.address,
-                holder,
-                weight: found.weight,
-                name: listed.server.as_deref(),
-                hostname: listed.hostname.as_deref(),
-            })
+    fn of_entry<'a>(
+        &self,
+        holder: &'a Object,
+        listed: &'a BackendEndpoint,
+    ) -> impl Iterator<Item = ServerEndpoint<'a>> {
+        (self.names.expand(listed).into_iter()).map(move |found| ServerEndpoint {
+            address: found.address,
+            holder,
+            weight: found.weight,
+            name: listed.server.as_deref(),
+            hostname: listed.hostname.as_deref(),
         })
     }
 

@@ -25,6 +25,7 @@ enum Edge {
     Backend(ObjectKey, ObjectKey),
     Slice(Name, Name),
     Hostname(String, Name),
+    Server(String, ObjectKey),
     ExternalName(String, Name),
     Certificate(ObjectKey, ObjectKey),
     CrossNamespace(String, ObjectKey),
@@ -74,6 +75,7 @@ impl Index {
             Edge::CrossNamespace(namespace, referrer) => self.referrers_of_namespace.insert(namespace, referrer),
             Edge::Target(target, policy) => self.policies_of_target.insert(target, policy),
             Edge::Address(ip, holder) => self.holders_of_ip.insert(ip, holder),
+            Edge::Server(name, holder) => self.holders_of_server.insert(name, holder),
             Edge::DrainedAddress(ip, drain) => self.drains_of_ip.insert(ip, drain),
             Edge::DrainedBackend(backend, drain) => self.drains_of_backend.insert(backend, drain),
             Edge::DrainedNode(node, drain) => self.drains_of_node.insert(node, drain),
@@ -97,6 +99,7 @@ impl Index {
             Edge::CrossNamespace(namespace, referrer) => self.referrers_of_namespace.remove(namespace, referrer),
             Edge::Target(target, policy) => self.policies_of_target.remove(target, policy),
             Edge::Address(ip, holder) => self.holders_of_ip.remove(ip, holder),
+            Edge::Server(name, holder) => self.holders_of_server.remove(name, holder),
             Edge::DrainedAddress(ip, drain) => self.drains_of_ip.remove(ip, drain),
             Edge::DrainedBackend(backend, drain) => self.drains_of_backend.remove(backend, drain),
             Edge::DrainedNode(node, drain) => self.drains_of_node.remove(node, drain),
@@ -132,6 +135,21 @@ pub fn backend_key(backend: &BackendRef, namespace: &str) -> Option<ObjectKey> {
 pub fn target_key(target: &PolicyTarget, namespace: &str) -> Option<ObjectKey> {
     let kind = Kind::by_name(&target.group, &target.kind)?;
     Some(Name::new(namespace, &target.name).key(kind))
+}
+
+fn backend_edges(backend: &Backend, name: &Name, key: &ObjectKey) -> Vec<Edge> {
+    let mut edges = Vec::from_iter(writer_edges(backend, key));
+    for endpoint in &backend.spec.endpoints {
+        edges.extend(
+            endpoint
+                .lookup_key()
+                .map(|hostname| Edge::Hostname(hostname, name.clone())),
+        );
+        edges.extend(endpoint.ip.map(|ip| Edge::Address(ip.to_canonical(), key.clone())));
+        let servers = endpoint.server.iter().chain(&endpoint.hostname);
+        edges.extend(servers.map(|server| Edge::Server(server.to_ascii_lowercase(), key.clone())));
+    }
+    edges
 }
 
 fn edges_of(object: &Object) -> Vec<Edge> {
@@ -172,15 +190,7 @@ fn edges_of(object: &Object) -> Vec<Edge> {
             edges.extend(parent_of_set(set).map(|gateway| Edge::Set(gateway, name)));
             edges.extend(certificate_edges(&set.spec.listeners, &object.key()));
         }
-        Object::Backend(backend) => {
-            let endpoints = backend.spec.endpoints.iter();
-            let hostnames = endpoints.filter_map(|endpoint| endpoint.lookup_key());
-            edges.extend(hostnames.map(|hostname| Edge::Hostname(hostname, name.clone())));
-            let addresses = backend.spec.endpoints.iter().filter_map(|endpoint| endpoint.ip);
-            let key = object.key();
-            edges.extend(addresses.map(|ip| Edge::Address(ip.to_canonical(), key.clone())));
-            edges.extend(writer_edges(backend, &key));
-        }
+        Object::Backend(backend) => edges.extend(backend_edges(backend, &name, &object.key())),
         Object::Service(service) => {
             let hostname = service.external_hostname();
             edges.extend(hostname.map(|hostname| Edge::ExternalName(hostname, name)));
