@@ -42,9 +42,11 @@ pub struct ChangesExpired {
     pub oldest: u64,
 }
 
-/// Changes this young stay until the ring takes [`BURST_BYTES`], so that one large write does not end every open watch.
+/// Changes this young stay until the ring takes [`BURST_BYTES`], so that a burst of writes does not end every open watch.
 const BURST_MS: u64 = 2_000;
-const BURST_BYTES: usize = 8 * State::CHANGES_BYTES;
+const BURST_BYTES: usize = 2 * State::CHANGES_BYTES;
+/// The same after a single write of at least half the usual limit, which a watch cannot begin to read before it is complete.
+const LARGE_WRITE_BYTES: usize = 8 * State::CHANGES_BYTES;
 
 /// The latest changes, with contiguous revisions. Beyond the count or size limit, the oldest is dropped and `floor`
 /// rises; watchers behind it get [`ChangesExpired`].
@@ -56,6 +58,10 @@ pub(super) struct ChangeRing {
     kept: Vector<Kept>,
     /// Total size of the retained changes.
     bytes: usize,
+    /// The time of the last change, and the size of those with that time.
+    last_write: (UnixMillis, usize),
+    /// The time of the last large write.
+    large_write: Option<UnixMillis>,
     /// Revision right before the oldest kept change.
     floor: u64,
     /// So that a burst in one namespace does not end the watches of another.
@@ -86,6 +92,11 @@ impl ChangeRing {
         let copies = if change.kind == ChangeKind::Deleted { 2 } else { 1 };
         let bytes = copies * change.before.as_ref().map_or(0, memory_bytes);
         self.bytes += bytes;
+        let (last, written) = self.last_write;
+        self.last_write = (time, if time == last { written + bytes } else { bytes });
+        if self.last_write.1 >= State::CHANGES_BYTES / 2 {
+            self.large_write = Some(time);
+        }
         self.kept.push_back(Kept { change, time, bytes });
         while self.is_over_limit(time) {
             let Some(dropped) = self.kept.pop_front() else {
@@ -100,8 +111,13 @@ impl ChangeRing {
     }
 
     fn is_over_limit(&self, now: UnixMillis) -> bool {
-        let is_burst = (self.kept.front()).is_some_and(|oldest| oldest.time.0.abs_diff(now.0) < BURST_MS);
-        self.kept.len() > State::CHANGES_KEPT || self.bytes > if is_burst { BURST_BYTES } else { State::CHANGES_BYTES }
+        let is_young = |time: UnixMillis| time.0.abs_diff(now.0) < BURST_MS;
+        let limit = match (self.kept.front()).is_some_and(|oldest| is_young(oldest.time)) {
+            true if self.large_write.is_some_and(is_young) => LARGE_WRITE_BYTES,
+            true => BURST_BYTES,
+            false => State::CHANGES_BYTES,
+        };
+        self.kept.len() > State::CHANGES_KEPT || self.bytes > limit
     }
 
     pub(super) fn since_in<'a>(
@@ -216,6 +232,13 @@ mod tests {
             assert!(kept.contains(&ring.kept.len()), "{} of {bytes} bytes", ring.kept.len());
             assert!(ring.bytes <= State::CHANGES_BYTES && ring.since(1).is_err());
         }
+    }
+
+    #[test]
+    fn a_stream_of_small_writes_takes_at_most_twice_the_limit() {
+        let mut ring = ChangeRing::default();
+        (1..=10_000).for_each(|revision| ring.push(update(revision, 0), UnixMillis(revision / 10)));
+        assert!((State::CHANGES_BYTES..=BURST_BYTES).contains(&ring.bytes));
     }
 
     #[test]
