@@ -1,5 +1,6 @@
 //! State that all requests share: the cluster, limits and per-object write locks.
 
+pub(crate) mod continuation;
 pub(crate) mod oidc_providers;
 pub(crate) mod pollers;
 pub(crate) mod queues;
@@ -12,6 +13,7 @@ use guideway_state::State;
 use guideway_state::rbac::{Attributes, ResourceAttributes, authorize};
 
 use crate::audit::AuditLog;
+use crate::context::continuation::Continuation;
 use crate::context::oidc_providers::OidcProviders;
 use crate::context::pollers::Pollers;
 use crate::context::queues::Queues;
@@ -37,6 +39,8 @@ pub(crate) struct Server {
     pub(crate) oidc_providers: OidcProviders,
     /// Pollers of the computed resources that are being watched.
     pub(crate) pollers: Pollers,
+    /// The rest of the last list of TrafficStats.
+    pub(crate) stats_pages: Continuation,
     /// Text of `/metrics`.
     pub(crate) metrics: MetricsText,
     requests: FairShare,
@@ -67,6 +71,7 @@ impl Server {
             cookie_key: options.cookie_key,
             oidc_providers: OidcProviders::new(),
             pollers: Pollers::new(),
+            stats_pages: Continuation::default(),
             metrics: options.metrics,
             write_locks: KeyedSemaphore::default(),
             limits: options.limits,

@@ -2,11 +2,12 @@
 //! listed and no quorum is needed. Each page costs one request to every live node.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_plan::NodeId;
 use guideway_plan::traffic::{History, Key, RouteName, Stats, StatsQuery, Window};
+use guideway_plan::{NodeId, Plan};
 use guideway_resources::meta::Timestamp;
 use guideway_resources::name::Name;
 use guideway_resources::{Kind, duration, parts};
@@ -17,6 +18,7 @@ use serde_json::Value;
 
 use crate::catalog::selector::FieldTerm;
 use crate::context::Server;
+use crate::context::continuation::{PageRequest, Rest};
 use crate::http::blocking::blocking;
 use crate::http::clock::now;
 use crate::http::names::{node_name, protocol_name, unresponsive_warning_among};
@@ -111,26 +113,7 @@ async fn page(
     if let Some(window) = window {
         selection.limit = selection.limit.min(PAGE_STEPS / window.steps);
     }
-    let after = selection.continue_token.as_deref().map(decode_token).transpose()?;
-    let (configured, plan, namespace) = (Arc::clone(&state), server.cluster.plan(), target.namespace.clone());
-    let (rows, next) = blocking(move || {
-        let mut problems = serving::problems(&configured, now().into());
-        let all = inventory_with(&configured, plan.as_deref(), &problems).into_iter();
-        let visible = all.filter(|(key, _)| namespace.as_deref().is_none_or(|wanted| wanted == key.namespace()));
-        let visible = visible.filter(|(key, _)| may_select(&selection, key));
-        let unfiltered = plan
-            .map(|plan| serving::unfiltered_routes(&configured, &plan))
-            .unwrap_or_default();
-        let rows = visible.map(|(key, item)| Row {
-            is_unfiltered: matches!(&key, Key::Route(route) if unfiltered.contains(route)),
-            server: server_of(&configured, &key),
-            service: service_of(&configured, &key, &item),
-            ..Row::new(problems.remove(&key).unwrap_or_default(), key, item)
-        });
-        select(rows, &selection, after.as_deref())
-    })
-    .await?;
-
+    let (rows, next) = rows_of_page(server, &state, target, selection).await?;
     if rows.is_empty() {
         return Ok(Listing {
             items: Vec::new(),
@@ -203,17 +186,72 @@ fn service_of(state: &State, key: &Key, item: &Item) -> Option<String> {
 }
 
 /// The rows of a page, with the token of the next.
-fn select(rows: impl Iterator<Item = Row>, selection: &Selection, after: Option<&str>) -> (Vec<Row>, Option<String>) {
+async fn rows_of_page(
+    server: &Server,
+    state: &Arc<State>,
+    target: &Target,
+    selection: Selection,
+) -> Result<(Vec<Row>, Option<String>), Status> {
+    let mut request = PageRequest {
+        namespace: target.namespace.clone(),
+        terms: selection.terms.clone(),
+        token: selection.continue_token.clone(),
+    };
+    let limit = selection.limit;
+    let computed = Instant::now();
+    let Rest { mut rows, computed } = match server.stats_pages.take(&request, computed) {
+        Some(rest) => rest,
+        None => {
+            let after = selection.continue_token.as_deref().map(decode_token).transpose()?;
+            let (state, plan, namespace) = (Arc::clone(state), server.cluster.plan(), target.namespace.clone());
+            let select = move || {
+                select(
+                    &state,
+                    plan.as_deref(),
+                    namespace.as_deref(),
+                    &selection,
+                    after.as_deref(),
+                )
+            };
+            let rows = blocking(select).await?;
+            Rest { rows, computed }
+        }
+    };
+    let page = Vec::from_iter(rows.drain(..limit.min(rows.len())));
+    let last = page.last().filter(|_| !rows.is_empty());
+    let next = last.map(|row| format!("{TOKEN_PREFIX}{}", row.position()));
+    if next.is_some() {
+        request.token.clone_from(&next);
+        server.stats_pages.keep(request, Rest { rows, computed });
+    }
+    Ok((page, next))
+}
+
+/// All selected rows after a position, in order.
+fn select(
+    state: &State,
+    plan: Option<&Plan>,
+    namespace: Option<&str>,
+    selection: &Selection,
+    after: Option<&str>,
+) -> Vec<Row> {
+    let mut problems = serving::problems(state, now().into());
+    let all = inventory_with(state, plan, &problems).into_iter();
+    let visible = all.filter(|(key, _)| namespace.is_none_or(|wanted| wanted == key.namespace()));
+    let visible = visible.filter(|(key, _)| may_select(selection, key));
+    let unfiltered = (plan.map(|plan| serving::unfiltered_routes(state, plan))).unwrap_or_default();
+    let rows = visible.map(|(key, item)| Row {
+        is_unfiltered: matches!(&key, Key::Route(route) if unfiltered.contains(route)),
+        server: server_of(state, &key),
+        service: service_of(state, &key, &item),
+        ..Row::new(problems.remove(&key).unwrap_or_default(), key, item)
+    });
     let mut rows: Vec<Row> = rows
         .filter(|row| selection.matches(|field| row.values(field)))
         .filter(|row| after.is_none_or(|after| row.position().as_str() > after))
         .collect();
     rows.sort_by_cached_key(Row::position);
-    let has_more = rows.len() > selection.limit;
-    rows.truncate(selection.limit);
-    let last = rows.last().filter(|_| has_more);
-    let next = last.map(|row| format!("{TOKEN_PREFIX}{}", row.position()));
-    (rows, next)
+    rows
 }
 
 fn parse_window(text: &str) -> Result<Window, Status> {
