@@ -121,7 +121,8 @@ impl Affected {
                 if policy.spec.endpoint_addresses.is_some() {
                     self.by_backends_in(state, &key.namespace);
                 }
-                if policy.spec.forwarding_modes.is_some() {
+                // A route's own policy may name the address of its probes.
+                if policy.spec.forwarding_modes.is_some() || policy.spec.endpoint_addresses.is_some() {
                     self.by_default_mode(state, Some(&key.namespace));
                 }
             }

@@ -5,7 +5,7 @@ mod writer;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use guideway_maglev::Target;
@@ -13,7 +13,7 @@ use guideway_plan::plan::Upstream;
 use guideway_resources::kind::Kind;
 use guideway_resources::level;
 use guideway_resources::name::Name;
-use guideway_resources::probe::{Exclusion, Passive, SecretScope};
+use guideway_resources::probe::{Check, Exclusion, Passive, SecretScope};
 use guideway_resources::resource::{
     AnyRoute, Backend, BackendRef, BackendStandby, CheckContext, Failback, HealthCheck, PassiveHealthCheck, StandbyMode,
 };
@@ -21,6 +21,7 @@ use guideway_resources::sealing::Sealer;
 use guideway_resources::settings::BackendSettings;
 use guideway_status::backend_ref::{Referent, resolve};
 use guideway_status::endpoints::endpoints;
+use guideway_status::exposure::EndpointFilter;
 use guideway_status::{backend_tls, backend_traffic};
 
 pub use self::writer::Candidates;
@@ -332,5 +333,22 @@ fn exclusion(
             }
         }
     }
+    if let Some(filter) = EndpointFilter::of_probes(state, &cx.secrets.namespace) {
+        let checks = exclusion.by_endpoint.values_mut().chain([&mut exclusion.check]);
+        checks.for_each(|check| keep_to_allowed_addresses(check, &filter));
+    }
     Some(exclusion)
+}
+
+/// Sends the probes to the endpoint itself if an ExposurePolicy forbids their own address. Only a policy that is newer than the check can.
+fn keep_to_allowed_addresses(check: &mut Arc<Check>, filter: &EndpointFilter<'_>) {
+    let is_forbidden = |address: &mut IpAddr| filter.violation(*address).is_some();
+    let mut allowed = Check::clone(check);
+    allowed.address.take_if(is_forbidden);
+    if let Some(agent) = &mut allowed.options.agent {
+        agent.address.take_if(is_forbidden);
+    }
+    if allowed != **check {
+        *check = Arc::new(allowed);
+    }
 }

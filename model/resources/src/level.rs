@@ -155,3 +155,6 @@ pub const FLOW_RECEIPTS: u32 = 12;
 
 /// Nodes sum their sessions in groups.
 pub const SESSION_GROUPS: u32 = 12;
+
+/// From this level on, an ExposurePolicy also applies to the probes of health checks that are older than it.
+pub const FILTERED_PROBES: u32 = 12;

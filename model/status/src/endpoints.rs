@@ -61,13 +61,28 @@ pub(crate) fn forbidden(state: &dyn StateView, route: &AnyRoute<'_>) -> Vec<Stri
             ));
         };
         let (found, origin) = unfiltered(state, route, &referent);
-        let violation = found
-            .ready
-            .iter()
-            .find_map(|(address, _)| filter.violation(address.ip()))?;
+        let violation = (found.ready.iter()).find_map(|(address, _)| filter.violation(address.ip()));
+        let violation = violation.or_else(|| forbidden_probe(state, route, &referent))?;
         Some(format!("{origin}: {violation}"))
     })
     .collect()
+}
+
+/// The first violation by an address to which a health check would send its probes.
+fn forbidden_probe(state: &dyn StateView, route: &AnyRoute<'_>, referent: &Referent<'_>) -> Option<String> {
+    let (check, owner) = crate::backend_traffic::health(state, route, referent)?;
+    let filter = EndpointFilter::of_probes(state, &owner.namespace)?;
+    let listed = match referent {
+        Referent::Backend(backend, _) => backend.spec.endpoints.as_slice(),
+        Referent::Service(..) => &[],
+    };
+    let own = listed.iter().filter_map(|endpoint| endpoint.health_check.as_ref()?.ip);
+    let active = check.active.as_ref().and_then(|active| active.overrides.as_ref()?.ip);
+    let agent = check.agent.as_ref().and_then(|agent| agent.ip);
+    let violation = (own.chain(active).chain(agent)).find_map(|address| filter.violation(address))?;
+    Some(format!(
+        "its health check probes the endpoints themselves, because {violation}"
+    ))
 }
 
 fn unfiltered(state: &dyn StateView, route: &AnyRoute<'_>, referent: &Referent<'_>) -> (Found, String) {

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use guideway_plan::node::NodeInfo;
 use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::object::Object;
 use guideway_resources::resource::{AddressRange, ExposurePolicy};
 
@@ -69,6 +70,11 @@ impl<'a> EndpointFilter<'a> {
             policies,
             nodes: node_addresses(state),
         })
+    }
+
+    /// The same for the addresses to which the namespace's health checks send their probes.
+    pub fn of_probes(state: &'a dyn StateView, namespace: &'a str) -> Option<EndpointFilter<'a>> {
+        EndpointFilter::of(state, namespace).filter(|_| state.level() >= level::FILTERED_PROBES)
     }
 
     /// The policy that forbids an address, the rule and the remedy; `None` if all allow it.

@@ -234,6 +234,29 @@ fn forbidden_endpoints_get_no_traffic_or_probes() {
 }
 
 #[test]
+fn new_policy_stops_the_probes_to_an_address_that_it_forbids() {
+    for (level, expected) in [(level::FILTERED_PROBES - 1, true), (level::FILTERED_PROBES, false)] {
+        let mut cluster = Checked::at_level(level);
+        let mut checked = backend("b", json!([{"ip": "10.0.0.1", "port": 80}]));
+        checked["spec"]["healthCheck"] = json!({"active": {"type": "TCP", "overrides": {"ip": "192.0.2.9"}}});
+        for object in [
+            gateway("edge", json!([tcp("a", 80)])),
+            checked,
+            route("r", "edge", to_backend()),
+            policy(json!({"endpointAddresses": ["10.0.0.0/8"]})),
+        ] {
+            cluster.write(object);
+        }
+        let targets = cluster.world.state.check_targets();
+        let is_elsewhere = Vec::from_iter(targets.map(|target| target.check.address.is_some()));
+        assert_eq!(is_elsewhere, [expected]);
+        let parent = cluster.world.parent("r");
+        let is_reported = (parent.conditions.iter()).any(|one| one.message.contains("address 192.0.2.9"));
+        assert_eq!(is_reported, !expected);
+    }
+}
+
+#[test]
 fn endpoint_filter_follows_nodes_and_pools() {
     let mut cluster = Checked::new();
     cluster.write(policy(json!({"endpointAddresses": ["10.0.0.0/8"]})));
