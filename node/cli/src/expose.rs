@@ -20,6 +20,13 @@ use super::wait::{self, WaitError};
 /// How long a dry run waits to learn whether the service exists.
 pub(super) const PREVIEW_TIMEOUT: Duration = Duration::from_secs(5);
 
+// The groups of flags in the help. The usual flags come first, and are in none.
+const SERVERS: &str = "Servers";
+const SITES: &str = "Sites and TLS";
+const HEALTH: &str = "Health checks";
+const CONNECTIONS: &str = "Connections";
+const CHANGING: &str = "Changing and waiting";
+
 #[derive(Clone, Debug, Args)]
 pub(super) struct ExposeArgs {
     /// Name of the service; use it again to update the service
@@ -32,45 +39,9 @@ pub(super) struct ExposeArgs {
     /// NAME names its server, for `drain` and in statistics
     #[arg(long = "to", value_name = "[NAME=]HOST[:PORT]", value_parser = endpoint)]
     endpoints: Vec<String>,
-    /// Add an endpoint to the service, and keep the others; repeatable
-    #[arg(long = "add", value_name = "[NAME=]HOST[:PORT]", value_parser = endpoint, conflicts_with = "endpoints")]
-    added: Vec<String>,
-    /// Remove an endpoint, or every endpoint of a server, and keep the others; repeatable. Its TCP connections stay open
-    #[arg(long = "remove", value_name = "HOST[:PORT]", value_parser = endpoint, conflicts_with = "endpoints")]
-    removed: Vec<String>,
-    /// Share of an endpoint, or of every endpoint of a server, relative to the others; repeatable. Default: 1. With 0 it gets no new
-    /// sessions
-    #[arg(long = "weight", value_name = "HOST[:PORT]=N", value_parser = weight)]
-    weights: Vec<(String, u32)>,
-    /// Standby endpoint, which takes traffic only while no endpoint of --to answers; repeatable
-    #[arg(long = "standby", value_name = "[NAME=]HOST[:PORT]", value_parser = endpoint)]
-    standbys: Vec<String>,
-    /// Send all connections to one healthy endpoint, in the order given, and never to two at once; needs a quorum of nodes. The checks
-    /// postgresql, mysql and redis then pass only on a server that takes writes
-    #[arg(long, conflicts_with_all = ["udp", "quic"])]
-    single_writer: bool,
     /// Balance UDP instead of TCP
     #[arg(long)]
     udp: bool,
-    /// Name of a site, which lets services share a port; repeatable. TLS passes through, and port 80 is plain HTTP. '*' takes the names
-    /// that no other service has, and the clients without one
-    #[arg(long, value_name = "HOSTNAME", conflicts_with = "udp", value_parser = NonEmptyStringValueParser::new())]
-    sni: Vec<String>,
-    /// Terminate TLS for the names of --sni with a certificate that is ordered by ACME and renews itself; the endpoints get plaintext
-    #[arg(long)]
-    acme: bool,
-    /// Terminate TLS for the names of --sni with the certificate in this Secret; the endpoints get plaintext
-    #[arg(long, value_name = "SECRET", conflicts_with = "acme", value_parser = NonEmptyStringValueParser::new())]
-    certificate: Option<String>,
-    /// Answer each HTTP request with a redirect to HTTPS; such a service has no endpoints
-    #[arg(long, conflicts_with_all = ["endpoints", "added", "standbys", "udp", "sni"])]
-    redirect_to_https: bool,
-    /// The ACMEIssuer for --acme. Default: the one named default
-    #[arg(long, value_name = "NAME", value_parser = dns_label)]
-    issuer: Option<String>,
-    /// Also route QUIC (HTTP/3) with the names of --sni, from the same UDP port to the same endpoints
-    #[arg(long)]
-    quic: bool,
     /// IP address to listen on, or the name of an IPAddressPool; repeatable. Default: for a site or a redirect, that of the
     /// other sites. Otherwise one from an address pool with autoAssign, which is shared with other services if none is free; or else the nodes' own
     #[arg(long = "address", value_name = "ADDRESS", value_parser = NonEmptyStringValueParser::new())]
@@ -84,65 +55,101 @@ pub(super) struct ExposeArgs {
     /// Default: tcp; with --udp passive, or none with DirectReturn
     #[arg(long, value_name = "TYPE", value_parser = check)]
     check: Option<String>,
-    /// Time between probes. Default: 2s, or 500ms for the check tcp
-    #[arg(long, value_name = "DURATION", value_parser = wait::duration_text)]
-    check_interval: Option<String>,
-    /// Secret of type guideway.dev/health-check that the check postgresql, mysql, galera or redis logs in with. Its keys are username,
-    /// password and optionally database
-    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
-    check_secret: Option<String>,
-    /// Close the TCP connections of an endpoint when it fails its health check, so that their clients reconnect to another
-    #[arg(long, conflicts_with = "udp")]
-    close_on_down: bool,
-    /// Forwarding mode. Default: that of the IPAddressPool, or else Proxy
-    #[arg(long, value_name = "MODE", value_enum, ignore_case = true)]
-    forwarding: Option<Forwarding>,
-    /// Let the endpoints see the clients' addresses; they need the rule of `guideway endpoint-config`. The mode defaults to Auto
-    #[arg(long)]
-    preserve_client_address: bool,
-    /// Send each server the client's address in a PROXY protocol header
-    #[arg(long, value_name = "VERSION", value_parser = ["V1", "V2"], ignore_case = true)]
-    proxy_protocol: Option<String>,
-    /// Keep each client address on one server, across all of the service's ports
-    #[arg(long)]
-    affinity: bool,
-    /// Like --affinity, and across every service of the namespace that names this group
-    #[arg(long, value_name = "NAME", value_parser = dns_label)]
-    affinity_group: Option<String>,
-    /// Close sessions that have had no data for this long. Default: 1h, or 60s with --udp
-    #[arg(long, value_name = "DURATION", value_parser = wait::duration_text)]
-    idle_timeout: Option<String>,
-    /// Other settings of a ClientTrafficPolicy as YAML, such as '{connection: {connectionLimit: {value: 100}}}'
-    #[arg(long, value_name = "YAML", value_parser = settings)]
-    client_policy: Option<Map<String, Value>>,
-    /// Other settings of a BackendTrafficPolicy as YAML, such as '{loadBalancer: {type: LeastConnections}}'
-    #[arg(long, value_name = "YAML", value_parser = settings)]
-    backend_policy: Option<Map<String, Value>>,
-    /// Flags to return to their defaults, separated by commas; other omitted flags keep their stored values
-    #[arg(long, value_name = "FLAGS", value_enum, value_delimiter = ',')]
-    reset: Vec<Setting>,
     /// Namespace of the objects
     #[arg(short, long, default_value = "default", value_parser = dns_label)]
     namespace: String,
     /// Print the manifests of its parts as YAML, and change nothing. For an existing service they include its stored settings; a new one needs no cluster
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// Only for nodes of Guideway 0.6: overwrite fields that were changed by other means since the last `expose`
-    #[arg(long)]
-    force_conflicts: bool,
+    /// Add an endpoint to the service, and keep the others; repeatable
+    #[arg(long = "add", value_name = "[NAME=]HOST[:PORT]", value_parser = endpoint, conflicts_with = "endpoints", help_heading = SERVERS)]
+    added: Vec<String>,
+    /// Remove an endpoint, or every endpoint of a server, and keep the others; repeatable. Its TCP connections stay open
+    #[arg(long = "remove", value_name = "HOST[:PORT]", value_parser = endpoint, conflicts_with = "endpoints", help_heading = SERVERS)]
+    removed: Vec<String>,
+    /// Share of an endpoint, or of every endpoint of a server, relative to the others; repeatable. Default: 1. With 0 it gets no new
+    /// sessions
+    #[arg(long = "weight", value_name = "HOST[:PORT]=N", value_parser = weight, help_heading = SERVERS)]
+    weights: Vec<(String, u32)>,
+    /// Standby endpoint, which takes traffic only while no endpoint of --to answers; repeatable
+    #[arg(long = "standby", value_name = "[NAME=]HOST[:PORT]", value_parser = endpoint, help_heading = SERVERS)]
+    standbys: Vec<String>,
+    /// Send all connections to one healthy endpoint, in the order given, and never to two at once; needs a quorum of nodes. The checks
+    /// postgresql, mysql and redis then pass only on a server that takes writes
+    #[arg(long, conflicts_with_all = ["udp", "quic"], help_heading = SERVERS)]
+    single_writer: bool,
+    /// Keep each client address on one server, across all of the service's ports
+    #[arg(long, help_heading = SERVERS)]
+    affinity: bool,
+    /// Like --affinity, and across every service of the namespace that names this group
+    #[arg(long, value_name = "NAME", value_parser = dns_label, help_heading = SERVERS)]
+    affinity_group: Option<String>,
+    /// Name of a site, which lets services share a port; repeatable. TLS passes through, and port 80 is plain HTTP. '*' takes the names
+    /// that no other service has, and the clients without one
+    #[arg(long, value_name = "HOSTNAME", conflicts_with = "udp", value_parser = NonEmptyStringValueParser::new(), help_heading = SITES)]
+    sni: Vec<String>,
+    /// Terminate TLS for the names of --sni with a certificate that is ordered by ACME and renews itself; the endpoints get plaintext
+    #[arg(long, help_heading = SITES)]
+    acme: bool,
+    /// Terminate TLS for the names of --sni with the certificate in this Secret; the endpoints get plaintext
+    #[arg(long, value_name = "SECRET", conflicts_with = "acme", value_parser = NonEmptyStringValueParser::new(), help_heading = SITES)]
+    certificate: Option<String>,
+    /// The ACMEIssuer for --acme. Default: the one named default
+    #[arg(long, value_name = "NAME", value_parser = dns_label, help_heading = SITES)]
+    issuer: Option<String>,
+    /// Also route QUIC (HTTP/3) with the names of --sni, from the same UDP port to the same endpoints
+    #[arg(long, help_heading = SITES)]
+    quic: bool,
+    /// Answer each HTTP request with a redirect to HTTPS; such a service has no endpoints
+    #[arg(long, conflicts_with_all = ["endpoints", "added", "standbys", "udp", "sni"], help_heading = SITES)]
+    redirect_to_https: bool,
+    /// Time between probes. Default: 2s, or 500ms for the check tcp
+    #[arg(long, value_name = "DURATION", value_parser = wait::duration_text, help_heading = HEALTH)]
+    check_interval: Option<String>,
+    /// Secret of type guideway.dev/health-check that the check postgresql, mysql, galera or redis logs in with. Its keys are username,
+    /// password and optionally database
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new(), help_heading = HEALTH)]
+    check_secret: Option<String>,
+    /// Close the TCP connections of an endpoint when it fails its health check, so that their clients reconnect to another
+    #[arg(long, conflicts_with = "udp", help_heading = HEALTH)]
+    close_on_down: bool,
+    /// Send each server the client's address in a PROXY protocol header
+    #[arg(long, value_name = "VERSION", value_parser = ["V1", "V2"], ignore_case = true, help_heading = CONNECTIONS)]
+    proxy_protocol: Option<String>,
+    /// Let the endpoints see the clients' addresses; they need the rule of `guideway endpoint-config`. The mode defaults to Auto
+    #[arg(long, help_heading = CONNECTIONS)]
+    preserve_client_address: bool,
+    /// Forwarding mode. Default: that of the IPAddressPool, or else Proxy
+    #[arg(long, value_name = "MODE", value_enum, ignore_case = true, help_heading = CONNECTIONS)]
+    forwarding: Option<Forwarding>,
+    /// Close sessions that have had no data for this long. Default: 1h, or 60s with --udp
+    #[arg(long, value_name = "DURATION", value_parser = wait::duration_text, help_heading = CONNECTIONS)]
+    idle_timeout: Option<String>,
+    /// Other settings of a ClientTrafficPolicy as YAML, such as '{connection: {connectionLimit: {value: 100}}}'
+    #[arg(long, value_name = "YAML", value_parser = settings, help_heading = CONNECTIONS)]
+    client_policy: Option<Map<String, Value>>,
+    /// Other settings of a BackendTrafficPolicy as YAML, such as '{loadBalancer: {type: LeastConnections}}'
+    #[arg(long, value_name = "YAML", value_parser = settings, help_heading = CONNECTIONS)]
+    backend_policy: Option<Map<String, Value>>,
+    /// Flags to return to their defaults, separated by commas; other omitted flags keep their stored values
+    #[arg(long, value_name = "FLAGS", value_enum, value_delimiter = ',', help_heading = CHANGING)]
+    reset: Vec<Setting>,
     /// Apply the change even if it is known to break a service, or the service awaits confirmation
-    #[arg(long)]
+    #[arg(long, help_heading = CHANGING)]
     force: bool,
+    /// Only for nodes of Guideway 0.6: overwrite fields that were changed by other means since the last `expose`
+    #[arg(long, help_heading = CHANGING)]
+    force_conflicts: bool,
     /// Return once the objects are written, and print no address
-    #[arg(long)]
+    #[arg(long, help_heading = CHANGING)]
     no_wait: bool,
     /// How long to wait for the nodes to apply the change, and then for a healthy endpoint
     #[arg(long, value_name = "DURATION", default_value = "30s", conflicts_with = "no_wait")]
-    #[arg(value_parser = wait::positive_duration)]
+    #[arg(value_parser = wait::positive_duration, help_heading = CHANGING)]
     timeout: Duration,
     /// How long to wait for the certificate of --acme
     #[arg(long, value_name = "DURATION", default_value = "5m", conflicts_with = "no_wait")]
-    #[arg(value_parser = wait::positive_duration)]
+    #[arg(value_parser = wait::positive_duration, help_heading = CHANGING)]
     acme_timeout: Duration,
 }
 

@@ -246,15 +246,21 @@ struct RemoveArgs {
 #[derive(Debug, Args)]
 struct ServerArgs {
     /// API URL of any node. Default: GUIDEWAY_SERVER, then the kubeconfig's server
-    #[arg(long, value_name = "URL", conflicts_with = "config", global = true)]
+    #[arg(
+        long,
+        value_name = "URL",
+        conflicts_with = "config",
+        global = true,
+        help_heading = "Cluster connection"
+    )]
     server: Option<String>,
     /// Configuration file of a local node; connects to that node's API. Without it, GUIDEWAY_CONFIG names the node whose
     /// admin.kubeconfig is the default
-    #[arg(long, value_name = "FILE", global = true)]
+    #[arg(long, value_name = "FILE", global = true, help_heading = "Cluster connection")]
     config: Option<PathBuf>,
     /// Kubeconfig with the credentials. Default: KUBECONFIG (ignored with --config), then admin.kubeconfig in the data
     /// directory
-    #[arg(long, value_name = "FILE", global = true)]
+    #[arg(long, value_name = "FILE", global = true, help_heading = "Cluster connection")]
     kubeconfig: Option<PathBuf>,
 }
 
