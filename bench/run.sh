@@ -19,6 +19,7 @@ source_ports|[OPTION...]|the rate of NAT connections at which a source address r
 packet_cost|[OTHER_BPF_OBJECT]|nanoseconds per packet in the BPF program
 scale|[FLOWS...]|memory, sweep, join and upgrade with up to five million idle flows; needs 8 GiB
 new_flows|[RATE...]|new NAT flows a second, and short connections at fixed rates
+short_connections|[RATE...]|CPU that user space spends on a short forwarded connection, fed without packets
 auto||applications and distant clients in each forwarding mode; ONLY=TEXT selects rows
 failover|[GROUP...]|floating address failover beside keepalived; takes RUNS and MINUTES
 upgrade||the pause of an in-place upgrade; needs a hard limit of 20 000 file descriptors
@@ -32,7 +33,7 @@ usage() {
   local name description
   printf '%s\n' "usage: bench/run.sh NAME [ARGUMENT...], or make bench ARGS='NAME [ARGUMENT...]'" ''
   while IFS='|' read -r name _ description; do
-    printf '  %-14s %s\n' "$name" "$description"
+    printf '  %-18s %s\n' "$name" "$description"
   done <<<"$benchmarks"
   printf '%s\n' '' 'NAME --help shows its arguments. GUIDEWAY_BIN names the binary to measure, by default a new release build.'
 }
@@ -158,6 +159,11 @@ bench_scale() {
 
 bench_new_flows() {
   (($# > 0)) || set -- 30000 60000
+  run_example "$@"
+}
+
+bench_short_connections() {
+  (($# > 0)) || set -- 300000
   run_example "$@"
 }
 

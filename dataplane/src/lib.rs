@@ -116,7 +116,4 @@ pub use crate::telemetry::ejections::flows::FlowOutcome;
 pub use crate::udp::probe::DatagramProbe;
 pub use guideway_accounting::ServerNames;
 
-pub use guideway_accounting::{
-    ExternalEvent, ExternalSession, ExternalSessions, IdleSession, SessionEvent, SessionEventBatch, SessionWatch,
-    Tracer,
-};
+pub use guideway_accounting::{ExternalSessions, IdleSession, SessionEvent, SessionEventBatch, SessionWatch, Tracer};

@@ -1,7 +1,7 @@
 //! Accounts for sessions that no worker carries, such as those that the kernel forwards.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use guideway_plan::node::SocketKey;
 use guideway_plan::plan::ListenerName;
 use guideway_plan::session::{LocalSessionId, Performance, SessionDetail, SessionRow, SessionUid};
+use guideway_plan::values::UnixMillis;
 
 use crate::access_log::Batch;
 use crate::access_log::line::{Closing, Line, TlsInfo};
@@ -19,18 +20,19 @@ use crate::handover::{HelloLabels, SessionLabels};
 use crate::measurement::Measurement;
 use crate::side::Side;
 use crate::traffic::closed::ClosedRecord;
+use crate::traffic::now;
 
 /// A session that lives outside the workers.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ExternalSession {
+#[derive(Clone, Copy, Debug)]
+pub struct ExternalSession<'a> {
     /// Its IDs on this node and in the cluster.
     pub id: Option<(LocalSessionId, SessionUid)>,
     /// Protocol, address and port of the listener.
     pub socket: SocketKey,
     /// The listener.
-    pub listener: Arc<ListenerName>,
+    pub listener: &'a Arc<ListenerName>,
     /// `namespace/name` of the route; empty without one.
-    pub route: Arc<str>,
+    pub route: &'a Arc<str>,
     /// The client.
     pub client: SocketAddr,
     /// The address that the client connected to.
@@ -39,6 +41,8 @@ pub struct ExternalSession {
     pub source: Option<SocketAddr>,
     /// The endpoint; `None` for a session that was denied.
     pub endpoint: Option<SocketAddr>,
+    /// Set if the proxy has handed it over.
+    pub labels: Option<&'a SessionLabels>,
 }
 
 /// What happened to an [`ExternalSession`]. Every `Opened` or `Resumed` needs one `Closed` or `Released` on the same
@@ -72,6 +76,8 @@ pub enum ExternalEvent {
         to_endpoint: u64,
         /// All bytes from the endpoint; `None` if replies bypass the node.
         to_client: Option<u64>,
+        /// Its response time, round-trip times and retransmissions.
+        performance: Performance,
     },
     /// It was refused, for example by an ACL or for lack of an endpoint. No other event is reported for it.
     Denied {
@@ -84,33 +90,54 @@ pub enum ExternalEvent {
     Released,
     /// A sample.
     Measured(Measurement),
-    /// The figures for the access log and the ClosedSession. It comes directly before `Closed`.
-    Summarized(Performance),
-}
-
-impl ExternalSession {
-    /// Compares pointers, so it may miss equal names.
-    fn shares_counters_with(&self, other: &ExternalSession) -> bool {
-        (self.socket, self.endpoint) == (other.socket, other.endpoint)
-            && Arc::ptr_eq(&self.listener, &other.listener)
-            && Arc::ptr_eq(&self.route, &other.route)
-    }
 }
 
 /// Counts one batch of events.
-pub(crate) struct ExternalBatch {
+#[derive(Debug)]
+pub struct ExternalBatch {
     counters: Counters,
     log: Option<Batch>,
     open_lines: bool,
-    /// Of the session whose `Closed` comes next.
-    performance: Performance,
-    listeners: BTreeMap<ListenerKey, Rc<ListenerCounters>>,
-    endpoints: BTreeMap<(ListenerKey, SocketAddr), Rc<EndpointCounters>>,
+    routes: Vec<RouteCounters>,
+    /// Indexes of `routes`.
+    by_names: BTreeMap<(SocketKey, Arc<ListenerName>, Arc<str>), usize>,
+    /// The index of the last session's route, which the next one usually shares.
+    last: usize,
+    /// The time of all its log lines and closed sessions.
+    time: SystemTime,
+    closed: UnixMillis,
 }
 
-type Labeled<'a> = (&'a ExternalSession, Option<&'a SessionLabels>);
+/// The counters of a listener with its route.
+#[derive(Debug)]
+struct RouteCounters {
+    listener: Rc<ListenerCounters>,
+    /// By port and address as numbers, which compare faster than a `SocketAddr`.
+    endpoints: BTreeMap<(u16, u128), Rc<EndpointCounters>>,
+}
 
-type ListenerKey = (SocketKey, Arc<ListenerName>, Arc<str>);
+impl RouteCounters {
+    fn new(session: &ExternalSession<'_>) -> RouteCounters {
+        RouteCounters {
+            listener: Rc::new(ListenerCounters::new(Names {
+                first_port: None,
+                is_quic: false,
+                socket: session.socket,
+                listener: Arc::clone(session.listener),
+                route: Arc::clone(session.route),
+            })),
+            endpoints: BTreeMap::new(),
+        }
+    }
+
+    /// Compares pointers, so it may miss equal names.
+    fn are_those_of(&self, session: &ExternalSession<'_>) -> bool {
+        let names = &self.listener.names;
+        names.socket == session.socket
+            && Arc::ptr_eq(&names.listener, session.listener)
+            && Arc::ptr_eq(&names.route, session.route)
+    }
+}
 
 impl ExternalBatch {
     pub(crate) fn new(counters: Counters, log: Option<Batch>, open_lines: bool) -> ExternalBatch {
@@ -118,26 +145,25 @@ impl ExternalBatch {
             counters,
             log,
             open_lines,
-            performance: Performance::default(),
-            listeners: BTreeMap::new(),
-            endpoints: BTreeMap::new(),
+            routes: Vec::new(),
+            by_names: BTreeMap::new(),
+            last: 0,
+            time: SystemTime::now(),
+            closed: now(),
         }
     }
 
-    /// `labels` has those of each event's session, as far as it goes.
-    pub(crate) fn count(&mut self, events: &[(ExternalSession, ExternalEvent)], labels: &[Option<&SessionLabels>]) {
-        let mut labels = labels.iter().copied();
-        for run in events.chunk_by(|(one, _), (other, _)| one.shares_counters_with(other)) {
-            let (listener, endpoint) = self.counters_of(&run[0].0);
-            for (session, event) in run {
-                self.count_event((session, labels.next().flatten()), *event, &listener, endpoint.as_ref());
-            }
+    /// Counts the events of one session, in their order.
+    pub fn count(&mut self, session: &ExternalSession<'_>, events: impl IntoIterator<Item = ExternalEvent>) {
+        let (listener, endpoint) = self.counters_of(session);
+        for event in events {
+            self.count_event(session, event, &listener, endpoint.as_ref());
         }
     }
 
     fn count_event(
         &mut self,
-        session: Labeled<'_>,
+        session: &ExternalSession<'_>,
         event: ExternalEvent,
         listener: &Rc<ListenerCounters>,
         endpoint: Option<&Rc<EndpointCounters>>,
@@ -153,18 +179,20 @@ impl ExternalBatch {
                 counters.relayed(listener, Side::Endpoint, to_client.unwrap_or(0));
             }
             ExternalEvent::Redispatched(_) => counters.redispatched(listener),
-            ExternalEvent::Summarized(performance) => self.performance = performance,
             ExternalEvent::Closed { .. } | ExternalEvent::Measured(_) => {}
         }
         if let Some(endpoint) = endpoint {
             count_at_endpoint(counters, listener, endpoint, event);
         }
         match closing_of(event) {
-            Some(mut closing) => {
-                closing.performance = std::mem::take(&mut self.performance);
+            Some(closing) => {
                 counters.closed(listener, closing.reason, closing.duration);
                 let was_open = matches!(event, ExternalEvent::Closed { .. });
-                counters.record(listener, endpoint.filter(|_| was_open), record(session, &closing));
+                counters.record(
+                    listener,
+                    endpoint.filter(|_| was_open),
+                    record(session, &closing, self.closed),
+                );
                 self.write(session, listener, Some(closing));
             }
             None if event == ExternalEvent::Opened && self.open_lines => self.write(session, listener, None),
@@ -172,40 +200,39 @@ impl ExternalBatch {
         }
     }
 
-    pub(crate) fn finish(mut self) {
+    /// Flushes the counts and the log lines.
+    pub fn finish(mut self) {
         self.counters.flush();
         if let Some(log) = &mut self.log {
             log.flush();
         }
     }
 
-    fn counters_of(&mut self, session: &ExternalSession) -> (Rc<ListenerCounters>, Option<Rc<EndpointCounters>>) {
-        let key = (
-            session.socket,
-            Arc::clone(&session.listener),
-            Arc::clone(&session.route),
-        );
-        let listener = Rc::clone(self.listeners.entry(key.clone()).or_insert_with(|| {
-            Rc::new(ListenerCounters::new(Names {
-                first_port: None,
-                is_quic: false,
-                socket: session.socket,
-                listener: Arc::clone(&session.listener),
-                route: Arc::clone(&session.route),
-            }))
-        }));
-        let Some(address) = session.endpoint else {
-            return (listener, None);
-        };
-        let make = || Rc::new(EndpointCounters::new(Arc::clone(&listener.names), address, None));
-        let endpoint = Rc::clone(self.endpoints.entry((key, address)).or_insert_with(make));
-        (listener, Some(endpoint))
+    fn counters_of(&mut self, session: &ExternalSession<'_>) -> (Rc<ListenerCounters>, Option<Rc<EndpointCounters>>) {
+        if !(self.routes.get(self.last)).is_some_and(|route| route.are_those_of(session)) {
+            let key = (session.socket, Arc::clone(session.listener), Arc::clone(session.route));
+            self.last = *self.by_names.entry(key).or_insert_with(|| {
+                self.routes.push(RouteCounters::new(session));
+                self.routes.len() - 1
+            });
+        }
+        let RouteCounters { listener, endpoints } = &mut self.routes[self.last];
+        let endpoint = session.endpoint.map(|address| {
+            let make = || Rc::new(EndpointCounters::new(Arc::clone(&listener.names), address, None));
+            let ip = match address.ip() {
+                IpAddr::V4(ip) => ip.to_ipv6_mapped(),
+                IpAddr::V6(ip) => ip,
+            };
+            Rc::clone(endpoints.entry((address.port(), ip.to_bits())).or_insert_with(make))
+        });
+        (Rc::clone(listener), endpoint)
     }
 
-    fn write(&mut self, (session, labels): Labeled<'_>, listener: &ListenerCounters, closing: Option<Closing>) {
+    fn write(&mut self, session: &ExternalSession<'_>, listener: &ListenerCounters, closing: Option<Closing>) {
         let Some(log) = &mut self.log else { return };
+        let labels = session.labels;
         log.push(Line {
-            time: SystemTime::now(),
+            time: self.time,
             id: session.id.map(|(_, uid)| uid),
             protocol: session.socket.protocol,
             names: Arc::clone(&listener.names),
@@ -214,7 +241,7 @@ impl ExternalBatch {
             local: session.local,
             source: session.source,
             endpoint: session.endpoint,
-            tries: tries(session, labels),
+            tries: tries(session),
             connect_errno: None,
             hello: labels.and_then(|labels| labels.hello.as_ref()).map(tls_info),
             identity: None,
@@ -255,26 +282,26 @@ fn count_at_endpoint(
             counters.redispatched_from(endpoint);
         }
         ExternalEvent::Measured(measurement) => counters.measured(listener, endpoint, measurement),
-        ExternalEvent::Denied { .. } | ExternalEvent::Summarized(_) => {}
+        ExternalEvent::Denied { .. } => {}
     }
 }
 
 fn closing_of(event: ExternalEvent) -> Option<Closing> {
-    let (reason, duration, to_endpoint, to_client) = match event {
+    let (reason, duration, to_endpoint, to_client, performance) = match event {
         ExternalEvent::Closed {
             reason,
             duration,
             to_endpoint,
             to_client,
-        } => (reason, duration, to_endpoint, to_client),
-        ExternalEvent::Denied { reason } => (reason, Duration::ZERO, 0, Some(0)),
+            performance,
+        } => (reason, duration, to_endpoint, to_client, performance),
+        ExternalEvent::Denied { reason } => (reason, Duration::ZERO, 0, Some(0), Performance::default()),
         ExternalEvent::Opened
         | ExternalEvent::Connected { .. }
         | ExternalEvent::Transferred { .. }
         | ExternalEvent::Redispatched(_)
         | ExternalEvent::Resumed
         | ExternalEvent::Measured(_)
-        | ExternalEvent::Summarized(_)
         | ExternalEvent::Released => return None,
     };
     Some(Closing {
@@ -283,12 +310,12 @@ fn closing_of(event: ExternalEvent) -> Option<Closing> {
         datagrams: None,
         duration,
         reason,
-        performance: Performance::default(),
+        performance,
     })
 }
 
-fn tries(session: &ExternalSession, labels: Option<&SessionLabels>) -> u8 {
-    labels.map_or(u8::from(session.endpoint.is_some()), |labels| labels.tries)
+fn tries(session: &ExternalSession<'_>) -> u8 {
+    (session.labels).map_or(u8::from(session.endpoint.is_some()), |labels| labels.tries)
 }
 
 fn tls_info(hello: &HelloLabels) -> TlsInfo {
@@ -300,7 +327,7 @@ fn tls_info(hello: &HelloLabels) -> TlsInfo {
     }
 }
 
-fn record((session, labels): Labeled<'_>, closing: &Closing) -> ClosedRecord {
+fn record(session: &ExternalSession<'_>, closing: &Closing, closed: UnixMillis) -> ClosedRecord {
     let failed = session
         .endpoint
         .filter(|_| closing.reason == CloseReason::ConnectFailed);
@@ -311,13 +338,17 @@ fn record((session, labels): Labeled<'_>, closing: &Closing) -> ClosedRecord {
         endpoint: session.endpoint,
         connected: session.endpoint.is_some() && failed.is_none(),
         failed_attempts: failed.into_iter().collect(),
-        tries: tries(session, labels),
-        sni: labels.and_then(SessionLabels::server_name),
+        tries: tries(session),
+        sni: session.labels.and_then(SessionLabels::server_name),
         bytes_from_client: closing.to_endpoint,
         bytes_from_endpoint: closing.to_client,
         duration: closing.duration,
         performance: closing.performance,
-        ..ClosedRecord::new(session.socket.protocol, session.client, closing.reason)
+        closed,
+        protocol: session.socket.protocol,
+        reason: closing.reason,
+        client: session.client,
+        connect_errno: None,
     }
 }
 

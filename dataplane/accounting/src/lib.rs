@@ -2,8 +2,8 @@
 //! and the access log.
 //!
 //! A node has one [`Accounting`]. Each proxy worker counts in its own [`Counters`] and buffers log lines in its own
-//! [`Batch`], and flushes both a few times a second. Other data paths, such as kernel forwarding, pass batches of
-//! events to [`Accounting::report`]. Reporting never waits for I/O.
+//! [`Batch`], and flushes both a few times a second. Other data paths, such as kernel forwarding, count their
+//! events in an [`ExternalBatch`]. Reporting never waits for I/O.
 //!
 //! # Code paths
 //!
@@ -19,7 +19,7 @@
 //! ## Traffic statistics
 //!
 //! Workers count in their own memory, and flush to the node's series and closed-session log four times a second (`src/traffic.rs`).
-//! Sessions outside the workers come in through `ExternalReporter`. The API lists the objects from its plan
+//! Sessions outside the workers come in through an [`ExternalBatch`]. The API lists the objects from its plan
 //! (`model/state/src/inventory.rs`), asks every live node for one page of them, and sums the responses
 //! (`api/src/resources/traffic_stats.rs`).
 
@@ -54,7 +54,7 @@ pub use crate::counters::labels::endpoint_labels;
 pub use crate::counters::proxy::HeaderKind;
 pub use crate::counters::{Counters, EndpointCounters, ListenerCounters, Names};
 pub use crate::drops::DropReason;
-pub use crate::external::{ExternalEvent, ExternalSession, ExternalSessions, IdleSession};
+pub use crate::external::{ExternalBatch, ExternalEvent, ExternalSession, ExternalSessions, IdleSession};
 pub use crate::registry::Accounting;
 pub use crate::shares::Shares;
 pub use crate::side::Side;

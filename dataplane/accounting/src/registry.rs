@@ -16,9 +16,8 @@ use crate::close_reason::CloseReason;
 use crate::counters::Counters;
 use crate::counters::active::FairShare;
 use crate::counters::datagrams::UdpCounters;
-use crate::external::{ExternalBatch, ExternalEvent, ExternalSession};
+use crate::external::ExternalBatch;
 use crate::failure_counters::FailureRegistry;
-use crate::handover::SessionLabels;
 use crate::metrics::{ACCESS_LOG_LINES_DROPPED, SESSION_EVENTS_MISSED};
 use crate::tracer::Tracer;
 use crate::traffic::{TrafficRegistry, now};
@@ -71,20 +70,12 @@ impl Accounting {
         self.log.as_ref().map(|log| log.batch(self.lines_dropped.clone()))
     }
 
-    /// Counts events in the traffic statistics, the closed sessions, the metrics and the access log.
+    /// Begins to count events in the traffic statistics, the closed sessions, the metrics and the access log.
     ///
-    /// Each call resolves the metric handles of its listeners and endpoints, so report in batches, a few times a
-    /// second.
-    pub fn report(&self, events: &[(ExternalSession, ExternalEvent)]) {
-        self.report_labeled(events, &[]);
-    }
-
-    /// [`Accounting::report`], with the labels of each event's session if it was handed over.
-    pub fn report_labeled(&self, events: &[(ExternalSession, ExternalEvent)], labels: &[Option<&SessionLabels>]) {
+    /// Each batch resolves the metric handles of its listeners and endpoints, so give it many sessions.
+    pub fn external_batch(&self) -> ExternalBatch {
         // These sessions take no file descriptors, so they do not count toward the workers' fair share.
-        let mut batch = ExternalBatch::new(self.counters(&Arc::default()), self.log_batch(), self.open_lines);
-        batch.count(events, labels);
-        batch.finish();
+        ExternalBatch::new(self.counters(&Arc::default()), self.log_batch(), self.open_lines)
     }
 
     /// Sends watchers a close event if there is a `reason`, and otherwise an open event. Calls `row` only if watched.

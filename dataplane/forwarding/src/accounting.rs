@@ -9,40 +9,36 @@ use crate::session::{Event, Failure, Observer, Reason, Report};
 
 impl Observer for Accounting {
     fn report(&self, reports: &[Report]) {
-        if self.tracer().is_active() {
-            reports.iter().for_each(|report| trace(self.tracer(), report));
-        }
+        let (is_traced, mut batch) = (self.tracer().is_active(), self.external_batch());
         for report in reports {
-            let reason = match report.event {
-                // Watchers know a session that has kept the proxy's ID.
-                Event::Resumed if report.row.id.is_proxied_connection() => continue,
-                Event::Opened | Event::Resumed => None,
-                Event::Closed(reason) => Some(close_reason(reason)),
-                _ => continue,
-            };
-            self.publish(reason, || Some(report.row.clone()));
-        }
-        let (mut events, mut labels) = (Vec::new(), Vec::new());
-        for report in reports {
-            let samples = report.measurements.iter().copied().map(ExternalEvent::Measured);
-            let summary =
-                matches!(report.event, Event::Closed(_)).then_some(ExternalEvent::Summarized(report.performance));
-            for event in samples.chain(summary).chain(event(report)) {
-                events.push((session(report), event));
-                labels.push(report.labels.as_deref());
+            for &event in &report.events {
+                if is_traced {
+                    trace(self.tracer(), report, event);
+                }
+                let reason = match event {
+                    // Watchers know a session that has kept the proxy's ID.
+                    Event::Resumed if report.row.id.is_proxied_connection() => continue,
+                    Event::Opened | Event::Resumed => None,
+                    Event::Closed(reason) => Some(close_reason(reason)),
+                    _ => continue,
+                };
+                self.publish(reason, || Some(report.row.clone()));
             }
+            let samples = report.measurements.iter().copied().map(ExternalEvent::Measured);
+            let events = report.events.iter().filter_map(|event| external_event(report, *event));
+            batch.count(&session(report), samples.chain(events));
         }
-        self.report_labeled(&events, &labels);
+        batch.finish();
     }
 }
 
 /// Traces what no packet shows.
-fn trace(tracer: &Tracer, report: &Report) {
+fn trace(tracer: &Tracer, report: &Report, event: Event) {
     let row = &report.row;
     if !tracer.covers(row.id.protocol, row.client.ip(), report.local.port()) {
         return;
     }
-    let step = match report.event {
+    let step = match event {
         Event::Closed(reason) => Step::Closed(close_reason(reason).as_str().to_owned()),
         Event::Redispatched(Failure::TimedOut) | Event::AttemptFailed(Failure::TimedOut) => {
             Step::ConnectFailed(ConnectFailure::TimedOut.as_str().to_owned())
@@ -66,23 +62,24 @@ fn trace(tracer: &Tracer, report: &Report) {
     });
 }
 
-fn session(report: &Report) -> ExternalSession {
+fn session(report: &Report) -> ExternalSession<'_> {
     ExternalSession {
         id: report.row.endpoint.map(|_| (report.row.id, report.row.uid)),
         socket: report.socket,
-        listener: Arc::clone(&report.row.listener),
-        route: Arc::clone(&report.row.route),
+        listener: &report.row.listener,
+        route: &report.row.route,
         client: report.row.client,
         local: report.local,
         source: report.source,
         endpoint: report.row.endpoint,
+        labels: report.labels.as_deref(),
     }
 }
 
-fn event(report: &Report) -> Option<ExternalEvent> {
+fn external_event(report: &Report, event: Event) -> Option<ExternalEvent> {
     let row = &report.row;
     let replies = |bytes: u64| report.counts_replies.then_some(bytes);
-    Some(match report.event {
+    Some(match event {
         Event::Opened => ExternalEvent::Opened,
         Event::Connected(took) => ExternalEvent::Connected { took: took? },
         // The session's end counts it.
@@ -98,6 +95,7 @@ fn event(report: &Report) -> Option<ExternalEvent> {
             duration: row.age,
             to_endpoint: row.bytes[0],
             to_client: replies(row.bytes[1]),
+            performance: report.performance,
         },
         Event::Refused(reason) => ExternalEvent::Denied {
             reason: close_reason(reason),

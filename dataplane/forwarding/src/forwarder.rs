@@ -3,6 +3,7 @@
 mod handover;
 mod preload;
 mod proxied;
+mod reporting;
 mod stopping;
 mod threads;
 
@@ -52,6 +53,7 @@ struct Shared {
     connections: SharedList,
     sessions: AtomicU64,
     is_idle: AtomicBool,
+    is_busy: AtomicBool,
     /// When the program's lease was last renewed, or `i64::MAX` without a program.
     renewed: AtomicI64,
     /// A copy of [`Engine::scanned_generation`], written under the engine's lock.
@@ -94,6 +96,7 @@ impl Forwarder {
             engine: Mutex::new(engine),
             sessions: AtomicU64::new(0),
             is_idle: AtomicBool::new(false),
+            is_busy: AtomicBool::new(false),
             renewed: AtomicI64::new(i64::MAX),
             scanned: AtomicU64::new(u64::MAX),
             problems: Mutex::default(),

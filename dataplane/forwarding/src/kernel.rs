@@ -19,6 +19,7 @@ use std::error::Error;
 use std::io;
 use std::os::fd::AsFd;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use aya::maps::{Array, Map, MapData, MapError, PerCpuArray, ProgramArray, RingBuf};
@@ -298,6 +299,15 @@ impl Kernel {
             bytemuck::cast_slice_mut(batch).copy_from_slice(&result[ETHERNET_HEADER..]);
         }
         Ok(())
+    }
+
+    /// Reads a word of each cache line of a slot.
+    #[inline]
+    pub(crate) fn prefetch(&self, slot: u32) {
+        if let Some((cell, timing)) = self.slots.get(slot).zip(self.timings.get(slot)) {
+            let words = [&cell.flags, &cell.term, &timing.connect_us, &timing.is_tls];
+            std::hint::black_box((cell.first_word(), words.map(|word| word.load(Relaxed))));
+        }
     }
 
     /// Sends an Ethernet frame; the kernel fills in the MAC addresses.

@@ -106,6 +106,8 @@ pub(crate) struct Life {
     is_relayed: bool,
     /// Whether a peer has counted replies that this node has not.
     has_replies_elsewhere: bool,
+    /// Whether it is a DirectReturn connection that this node closes after some silence, because its client has.
+    ends_by_silence: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -117,7 +119,7 @@ pub(crate) enum Event<'a> {
         situation: &'a Situation,
     },
     /// The same for a flow that [is over](Life::is_over), which needs no settings.
-    Linger { is_table_nearly_full: bool },
+    Linger { longest: Option<i64> },
     /// Another copy of it has arrived. `was_in_snapshot` says that a peer has just read this node's table.
     Report { remote: &'a Flow, was_in_snapshot: bool },
     /// The program has forwarded a reset whose number it could not verify.
@@ -218,7 +220,7 @@ impl Life {
                 settings,
                 situation,
             } => step.visit(before, settings, situation),
-            Event::Linger { is_table_nearly_full } => step.linger(is_table_nearly_full),
+            Event::Linger { longest } => step.linger(longest),
             Event::Report {
                 remote,
                 was_in_snapshot,
@@ -263,6 +265,12 @@ impl Life {
         now >= self.due
     }
 
+    /// Whether it only waits for late packets, and has done so since this time in [`tenths`].
+    #[inline]
+    pub(crate) fn has_lingered_since(&self, time: u32) -> bool {
+        (self.phase == Phase::Lingering || self.ends_by_silence) && self.published <= time
+    }
+
     /// Whether these flags of its slot call for a visit before it is due.
     pub(crate) fn is_woken_by(&self, flags: u32) -> bool {
         flags & flag::CHANGED != 0 || (self.is_quiet && flags & flag::ANY_ACTIVE != 0)
@@ -292,6 +300,7 @@ impl Life {
 
     pub(crate) fn free_soon(&mut self, now: i64) {
         (self.phase, self.due) = (Phase::Unlinked, tenths(now + GRACE) + 1);
+        self.ends_by_silence = false;
     }
 }
 

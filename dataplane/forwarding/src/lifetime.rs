@@ -25,12 +25,14 @@ const LINGER: i64 = 5 * SECOND;
 const AFTER_REPLIES: i64 = SECOND / 2;
 /// With DirectReturn only the client's FIN is seen. The session ends after [`LINGER`] of silence, but the endpoint may yet reply.
 const HALF_CLOSED_LINGER: i64 = 60 * SECOND;
+/// The least that a shortage of slots leaves of that silence.
+const SHORTEST_HALF_CLOSED: i64 = SECOND / 10;
 /// The lowest idle timeout of a half-closed connection. Unlike the proxy, the node cannot repeat data that is lost before the FIN.
 const SHORTEST_FIN_TIMEOUT: i64 = 60 * SECOND;
 /// Longer than any gap between two retransmissions. A client whose data was dropped for lack of a lease may miss its reset, and gets another.
-const LONGEST_LINGER: i64 = 125 * SECOND;
+pub(crate) const LONGEST_LINGER: i64 = 125 * SECOND;
 /// The half-open timeout and the linger while the table or the half-open budget is nearly full.
-const UNDER_PRESSURE: i64 = 2 * SECOND;
+pub(crate) const UNDER_PRESSURE: i64 = 2 * SECOND;
 /// The timeout under pressure of a DirectReturn connection that has sent nothing but its handshake, and cannot go on without its flow.
 const UNASSURED_UNDER_PRESSURE: i64 = 60 * SECOND;
 /// Affinity entries that have been idle this long make room while the table is nearly full.
@@ -62,6 +64,8 @@ pub(crate) struct Situation {
     pub(crate) now: i64,
     pub(crate) is_carrier: bool,
     pub(crate) is_table_nearly_full: bool,
+    /// Set while the table has no room for the usual linger.
+    pub(crate) longest_linger: Option<i64>,
     /// Whether the listener's share of the half-open budget is nearly full.
     pub(crate) is_half_open_budget_low: bool,
     pub(crate) is_under_pressure: bool,
@@ -97,7 +101,7 @@ pub(crate) fn fin_timeout(flow: &Flow, settings: &BackendSettings) -> Option<i64
     timeout.map(|timeout| nanoseconds(timeout).max(SHORTEST_FIN_TIMEOUT))
 }
 
-fn is_half_closed(flow: &Flow) -> bool {
+pub(crate) fn is_half_closed(flow: &Flow) -> bool {
     flow.mapping.mode == mode::DIRECT_RETURN && flow.has(flag::FIN[FROM_CLIENT])
 }
 
@@ -139,15 +143,14 @@ pub(crate) fn duration(flow: &Flow, reason: Reason) -> Option<Duration> {
 
 /// When the mapping of a flow that was `closed` at that time is removed. During an outage, data and FINs are retransmitted at intervals
 /// that double.
-pub(crate) fn end_of_linger(flow: &Flow, closed: i64, is_table_nearly_full: bool) -> i64 {
-    let linger = match (is_table_nearly_full, is_half_closed(flow)) {
-        (true, _) => UNDER_PRESSURE,
-        (false, _) if flow.has(flag::ABORTED) && flow.mapping.is_leased() => LONGEST_LINGER,
-        (false, true) => HALF_CLOSED_LINGER,
-        (false, false) if flow.has(flag::ABORTED) => LINGER,
-        (false, false) => (LINGER + 2 * (flow.seen - closed).max(0)).min(LONGEST_LINGER),
+pub(crate) fn end_of_linger(flow: &Flow, closed: i64, longest: Option<i64>) -> i64 {
+    let linger = match is_half_closed(flow) {
+        _ if flow.has(flag::ABORTED) && flow.mapping.is_leased() => LONGEST_LINGER,
+        true => HALF_CLOSED_LINGER,
+        false if flow.has(flag::ABORTED) => LINGER,
+        false => LINGER + 2 * (flow.seen - closed).max(0),
     };
-    flow.seen + linger
+    flow.seen + linger.min(longest.unwrap_or(LONGEST_LINGER))
 }
 
 /// The verdict on a flow that is open.
@@ -209,7 +212,10 @@ fn silence(flow: &Flow, terms: &FlowSettings, situation: &Situation, makes_room:
         // After a takeover, the handshake may have finished on the lost node.
         true if flow.term == 0 && !flow.has_cookie_flag(cookie::SPLICED) => HALF_OPEN,
         _ if flow.is_affinity_entry() && situation.is_table_nearly_full => terms.idle.min(AFFINITY_UNDER_PRESSURE),
-        _ if is_half_closed(flow) => LINGER.min(terms.idle),
+        _ if is_half_closed(flow) => {
+            let longest = situation.longest_linger.unwrap_or(LINGER);
+            longest.clamp(SHORTEST_HALF_CLOSED, LINGER).min(terms.idle)
+        }
         _ if makes_room && !flow.is_tcp() => UNDER_PRESSURE.min(idle),
         _ if situation.is_under_pressure && terms.follows_table => UNDER_PRESSURE.min(idle),
         _ if situation.is_under_pressure && makes_room => UNASSURED_UNDER_PRESSURE.min(idle),
@@ -296,16 +302,16 @@ mod tests {
             flags: flag::CLOSED | flag::ABORTED,
             ..Flow::default()
         };
-        assert_eq!(end_of_linger(&flow, 0, false), LINGER);
+        assert_eq!(end_of_linger(&flow, 0, None), LINGER);
         let mut half_closed = Flow {
             flags: flag::CLOSED | flag::FIN[FROM_CLIENT],
             ..flow
         };
         half_closed.mapping.mode = mode::DIRECT_RETURN;
-        assert_eq!(end_of_linger(&half_closed, 0, false), 60 * SECOND);
+        assert_eq!(end_of_linger(&half_closed, 0, None), 60 * SECOND);
         flow.mapping.why = crate::abi::LEASED;
-        assert!(end_of_linger(&flow, 0, false) > 120 * SECOND);
-        assert_eq!(end_of_linger(&flow, 0, true), UNDER_PRESSURE);
+        assert!(end_of_linger(&flow, 0, None) > 120 * SECOND);
+        assert_eq!(end_of_linger(&flow, 0, Some(UNDER_PRESSURE)), UNDER_PRESSURE);
     }
 
     #[test]
@@ -315,7 +321,7 @@ mod tests {
             ..Flow::default()
         };
         for gap in (0..12).map(|tries| (SECOND << tries).min(120 * SECOND)) {
-            assert!(end_of_linger(&flow, 0, false) > flow.seen + gap, "{gap}");
+            assert!(end_of_linger(&flow, 0, None) > flow.seen + gap, "{gap}");
             flow.seen += gap;
         }
     }

@@ -39,10 +39,12 @@ pub enum HostProblem {
     SourceAddressBlocked,
     /// The host's BGP daemon has no session.
     BgpSessionsDown,
+    /// New connections come faster than the node follows them, or than its table has room for.
+    ConnectionRateHigh,
 }
 
 impl HostProblem {
-    pub(crate) const ALL: [HostProblem; 10] = [
+    pub(crate) const ALL: [HostProblem; 11] = [
         HostProblem::ProgramNotLoaded,
         HostProblem::ProgramNotAttached,
         HostProblem::SecondChanceUnavailable,
@@ -53,6 +55,7 @@ impl HostProblem {
         HostProblem::InterfaceIsolated,
         HostProblem::SourceAddressBlocked,
         HostProblem::BgpSessionsDown,
+        HostProblem::ConnectionRateHigh,
     ];
 
     /// Its name in the API and in metrics.
@@ -68,6 +71,7 @@ impl HostProblem {
             HostProblem::InterfaceIsolated => "InterfaceIsolated",
             HostProblem::SourceAddressBlocked => "SourceAddressBlocked",
             HostProblem::BgpSessionsDown => "BgpSessionsDown",
+            HostProblem::ConnectionRateHigh => "ConnectionRateHigh",
         }
     }
 }

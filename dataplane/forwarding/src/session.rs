@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arrayvec::ArrayVec;
 use guideway_accounting::handover::SessionLabels;
 use guideway_accounting::measurement::Measurement;
 use guideway_plan::node::SocketKey;
@@ -49,7 +50,7 @@ pub enum PinMove {
     Replace(Replacement),
 }
 
-/// An event with its session.
+/// The events of a session that one look at its flow has shown. A short connection has all of them in one report.
 #[derive(Clone, Debug)]
 pub struct Report {
     /// The session at that time.
@@ -64,8 +65,8 @@ pub struct Report {
     pub pool: Option<Arc<Pool>>,
     /// Set if the proxy has handed the session over.
     pub labels: Option<Arc<SessionLabels>>,
-    /// The event.
-    pub event: Event,
+    /// The events, in order.
+    pub events: ArrayVec<Event, 5>,
     /// Whether the row's count of the endpoint's bytes is known. It is not with DirectReturn.
     pub counts_replies: bool,
     /// Whether the endpoint has sent the first FIN or reset.

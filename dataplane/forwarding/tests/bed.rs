@@ -206,9 +206,9 @@ impl Observer for Events {
     fn report(&self, reports: &[Report]) {
         let mut events = self.0.lock().expect("no panic");
         let room = 10_000_usize.saturating_sub(events.len());
-        events.extend(reports.iter().take(room).map(|report| report.event));
+        events.extend(reports.iter().flat_map(|report| &report.events).take(room));
         for report in reports {
-            if let (Event::Closed(reason), [sent, replied]) = (report.event, report.row.bytes) {
+            if let (Some(&Event::Closed(reason)), [sent, replied]) = (report.events.last(), report.row.bytes) {
                 *self.2.lock().expect("no panic") = Some((reason, sent, report.counts_replies.then_some(replied)));
             }
         }
@@ -231,6 +231,15 @@ pub(crate) struct Node {
 impl Node {
     /// Node `number` of two, which holds the floating addresses. Moves the calling thread into its namespace.
     pub(crate) fn start(number: u8, max_flows: u32) -> Node {
+        Node::start_with(number, max_flows, |events| events)
+    }
+
+    /// `observer` gets the test's own observer, and returns the one to use.
+    pub(crate) fn start_with(
+        number: u8,
+        max_flows: u32,
+        observer: impl FnOnce(Arc<dyn Observer>) -> Arc<dyn Observer>,
+    ) -> Node {
         let namespace = Namespace::new();
         namespace.enter();
         let other = 3 - number;
@@ -255,7 +264,7 @@ impl Node {
             udp_max_flows_per_client: u32::MAX,
             replicates: true,
         };
-        let forwarder = Forwarder::start(config, events.clone()).expect("threads");
+        let forwarder = Forwarder::start(config, observer(events.clone())).expect("threads");
         forwarder.set_cluster(cluster(number));
         Node {
             forwarder,

@@ -139,8 +139,9 @@ fn external_sessions_count_across_batches() {
         let session = ExternalSession {
             id: None,
             socket: names.socket,
-            listener: Arc::clone(&names.listener),
-            route: Arc::clone(&names.route),
+            listener: &names.listener,
+            route: &names.route,
+            labels: None,
             client: address(1),
             local: address(5432),
             source: None,
@@ -148,9 +149,7 @@ fn external_sessions_count_across_batches() {
         };
         let counters = Counters::new(&Arc::new(FailureRegistry::new()), &Arc::default(), &registry);
         let mut batch = ExternalBatch::new(counters, None, false);
-        for event in events {
-            batch.count(&[(session.clone(), *event)], &[]);
-        }
+        batch.count(&session, events.iter().copied());
         batch.finish();
     };
     let usage = |key: Key| {
@@ -169,6 +168,7 @@ fn external_sessions_count_across_batches() {
         duration: Duration::from_secs(1),
         to_endpoint,
         to_client,
+        performance: Default::default(),
     };
     report(Some(address(80)), &[closed_event]);
     let reason = CloseReason::AclDenied;

@@ -161,7 +161,7 @@ impl Running {
             source: None,
             pool: service.pool.as_ref().map(Arc::clone),
             labels: None,
-            event: Event::Refused(reason),
+            events: [Event::Refused(reason)].into_iter().collect(),
             counts_replies: false,
             has_endpoint_ended_first: false,
             measurements: Vec::new(),

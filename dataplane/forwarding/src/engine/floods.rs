@@ -27,8 +27,9 @@ use crate::shares::{self, Pressure};
 /// A flow that is freed this soon without having been assured counts for about as long again. Otherwise SYNs that are followed by resets
 /// would cost records, but never fill a budget.
 const SHORT_LIFE: i64 = 2 * SECOND;
-/// The part of those that each sweep forgets.
+/// The part of those that a sweep forgets, and how soon after the last one that did.
 const DECAY: i64 = 10;
+const DECAY_INTERVAL: i64 = 3 * SECOND / 20;
 /// How long after a flood its cookies are accepted.
 const COOKIE_MEMORY: i64 = 128 * SECOND;
 /// However low a listener's limits are, it may have this many half-open flows.
@@ -50,6 +51,7 @@ pub(super) struct Floods {
     spare: Usage,
     next_spare: Usage,
     sweeps: usize,
+    decayed: i64,
     /// What the cookie keys in the kernel were derived from.
     keys: Option<([u8; 16], u64)>,
     /// Whether a listener's pressure has changed, so that its flows must be judged again.
@@ -194,7 +196,14 @@ impl Floods {
     pub(super) fn end_counting(&mut self, program: &mut Program, inputs: &Inputs, used_slots: u32) {
         let (now, capacity) = (now(), program.max_half_open().into());
         (self.used_slots, self.spare) = (used_slots.into(), self.next_spare);
+        let decays = now >= self.decayed + DECAY_INTERVAL;
+        if decays {
+            self.decayed = now;
+        }
         for share in self.listeners.values_mut() {
+            if decays {
+                share.short_lived = share.short_lived * (DECAY - 1) / DECAY;
+            }
             let was_on = share.pressure.is_on();
             let is_flooded = share.name.as_ref().is_some_and(|name| inputs.flooded.contains(&**name));
             share.observe(now, capacity, is_flooded);
@@ -278,7 +287,6 @@ impl Share {
         if self.pressure.is_on() || is_flooded_elsewhere || self.usage.last_stray != before.last_stray {
             self.flooded_until = now + self.memory;
         }
-        self.short_lived = self.short_lived * (DECAY - 1) / DECAY;
     }
 
     fn is_idle(&self) -> bool {

@@ -31,6 +31,7 @@ use super::{Floods, Inputs, Program};
 use crate::abi::{self, Flow};
 use crate::lifecycle::Command;
 use crate::session::Report;
+use crate::turnover::Turnover;
 
 pub(crate) struct FlowTable {
     /// By slot.
@@ -45,6 +46,9 @@ pub(crate) struct FlowTable {
     needs_full_sweep: bool,
     /// Whether the table is nearly full.
     is_nearly_full: bool,
+    pub(super) turnover: Turnover,
+    /// The [longest linger](Turnover::longest_linger), as of the last sweep.
+    pub(super) longest_linger: Option<i64>,
     /// The endpoints that have stopped answering probes.
     pub(super) lost_endpoints: BTreeSet<SocketAddr>,
     idle_closes: idle_close::IdleCloses,
@@ -59,6 +63,8 @@ pub(crate) struct FlowTable {
     pub(crate) affinity_pins: AffinityPins,
     pub(crate) handovers: Handovers,
     pub(crate) reports: Vec<Report>,
+    /// Whether the last report is of the step that is under way.
+    has_step_reported: bool,
 }
 
 impl FlowTable {
@@ -71,6 +77,8 @@ impl FlowTable {
             occupied: 0,
             needs_full_sweep: true,
             is_nearly_full: false,
+            turnover: Turnover::default(),
+            longest_linger: None,
             lost_endpoints: BTreeSet::new(),
             idle_closes: idle_close::IdleCloses::default(),
             timers: BTreeSet::new(),
@@ -82,12 +90,17 @@ impl FlowTable {
             affinity_pins: AffinityPins::default(),
             handovers: Handovers::default(),
             reports: Vec::new(),
+            has_step_reported: false,
         }
     }
 
     /// Sessions that this node carries.
     pub(crate) fn carried(&self) -> u64 {
         self.carried
+    }
+
+    pub(crate) fn is_busy(&self) -> bool {
+        self.turnover.is_busy()
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -85,7 +85,7 @@ impl Engine {
             );
             found.insert(HostProblem::ProgramBypassed, message);
         }
-        found.extend(running.path_problems(&self.inputs));
+        found.extend(running.path_problems(&self.inputs).chain(running.rate_problem()));
         let lro = &running.program.routes.host.lro;
         if let Some(first) = lro.first() {
             let message = Explanation::new(
@@ -99,6 +99,24 @@ impl Engine {
 }
 
 impl Running {
+    fn rate_problem(&self) -> Option<(HostProblem, Explanation)> {
+        let turnover = &self.flows.turnover;
+        let message = if turnover.is_behind() {
+            Explanation::new(
+                "forwarded connections come faster than the node follows them, so it takes no samples of their response and round-trip times",
+                "give the node more CPU time, or divide the addresses between several clusters",
+            )
+        } else if turnover.is_table_too_small(self.flows.longest_linger) {
+            Explanation::new(
+                "forwarded connections come so fast that the flow table forgets them as they close, so a lost last segment is not repeated",
+                "raise forwarding.max_flows on every node",
+            )
+        } else {
+            return None;
+        };
+        Some((HostProblem::ConnectionRateHigh, message))
+    }
+
     /// The problems that probes of peers and endpoints show.
     fn path_problems(&self, inputs: &Inputs) -> impl Iterator<Item = (HostProblem, Explanation)> {
         let port = inputs.config.port;

@@ -15,14 +15,16 @@ use guideway_netlink::Monitor;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::time::{ClockId, clock_gettime};
 
-use super::{Forwarder, Shared};
+use super::{Forwarder, Shared, reporting};
 use crate::engine::{Batch, Engine, Sweep, now};
 use crate::lifetime::SECOND;
 use crate::session::Observer;
 
 /// The interval of the probes between nodes, which peers expect. The sweep shares their wake-up.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(200);
-/// The minimum number of sweeps between two full scans. A large table waits one sweep for every `CENSUS_SLOTS` slots.
+/// The interval of sweeps and pulls while very many flows come. Until then each of them takes a half-open slot on every peer.
+const BUSY_INTERVAL: Duration = Duration::from_millis(50);
+/// The minimum number of sweep intervals between two full scans. A large table waits one for every `CENSUS_SLOTS` slots.
 const CENSUS_SWEEPS: u32 = 25;
 const CENSUS_SLOTS: u32 = 16_384;
 /// The shortest time between two rounds of events.
@@ -34,6 +36,11 @@ const SURVEY_INTERVAL: Duration = Duration::from_secs(2);
 const STALL: i64 = 10 * SECOND;
 
 impl Forwarder {
+    /// While very many flows come, the short pause after which the peers should be pulled again. Does not block.
+    pub fn busy_interval(&self) -> Option<Duration> {
+        self.shared.busy_interval()
+    }
+
     /// Whether the program may be passing all packets to the host, as after a long pause of the process. The host would reset the
     /// forwarded connections of any address that the node adds meanwhile. Does not block.
     pub fn is_stalled(&self) -> bool {
@@ -42,6 +49,10 @@ impl Forwarder {
 }
 
 impl Shared {
+    fn busy_interval(&self) -> Option<Duration> {
+        self.is_busy.load(Ordering::Relaxed).then_some(BUSY_INTERVAL)
+    }
+
     /// Waits for so long, and returns whether to go on.
     fn pause(&self, time: Duration) -> bool {
         let is_stopping = self.is_stopping.lock().unwrap_or_else(PoisonError::into_inner);
@@ -61,14 +72,18 @@ impl Shared {
     }
 
     pub(super) fn run(&self, observer: &dyn Observer) {
-        let (mut next_sweep, mut until_census) = (Instant::now(), CENSUS_SWEEPS);
+        let (mut next_tick, mut next_sweep, mut until_census) = (Instant::now(), Instant::now(), CENSUS_SWEEPS);
         let mut pause = Duration::ZERO;
         while self.pause(pause) {
             self.with_reports(observer, Engine::handle_events);
             if Instant::now() >= next_sweep {
-                (next_sweep, until_census) = (Instant::now() + SWEEP_INTERVAL, until_census - 1);
-                self.tick();
-                let slots = self.sweep(observer, Sweep::new(until_census == 0));
+                let began = Instant::now();
+                if began >= next_tick {
+                    (next_tick, until_census) = (began + SWEEP_INTERVAL, until_census - 1);
+                    self.tick();
+                }
+                let slots = self.sweep(observer, Sweep::new(until_census == 0), &mut next_tick);
+                next_sweep = (began + self.busy_interval().unwrap_or(SWEEP_INTERVAL)).min(next_tick);
                 if self.publish_scan(&self.engine()) {
                     observer.on_scanned();
                 }
@@ -104,17 +119,23 @@ impl Shared {
 
     /// With millions of flows a sweep outlasts the program's lease, so the periodic work goes on between its slices. Returns the
     /// number of slots.
-    fn sweep(&self, observer: &dyn Observer, mut sweep: Sweep) -> u32 {
-        let mut next_tick = Instant::now() + SWEEP_INTERVAL;
-        while self.with_reports(observer, |engine| engine.sweep(&mut sweep)) {
-            // The lock is not fair, and callers wait for it.
-            thread::yield_now();
-            if Instant::now() >= next_tick {
-                self.with_reports(observer, Engine::handle_events);
-                self.tick();
-                next_tick = Instant::now() + SWEEP_INTERVAL;
+    fn sweep(&self, observer: &dyn Observer, mut sweep: Sweep, next_tick: &mut Instant) -> u32 {
+        let is_parallel = self.busy_interval().is_some();
+        reporting::in_batches(observer, is_parallel, |reporter| {
+            while self.report_to(reporter, |engine| engine.sweep(&mut sweep)) {
+                // The lock is not fair, and callers wait for it.
+                thread::yield_now();
+                if Instant::now() >= *next_tick {
+                    self.report_to(reporter, Engine::handle_events);
+                    self.tick();
+                    *next_tick = Instant::now() + SWEEP_INTERVAL;
+                }
             }
-        }
+        });
+        let is_busy = self.with_reports(observer, |engine| {
+            (engine.running.as_ref()).is_some_and(|running| running.flows.is_busy())
+        });
+        self.is_busy.store(is_busy, Ordering::Relaxed);
         sweep.slots()
     }
 
@@ -160,36 +181,6 @@ impl Shared {
         let mut engine = self.engine();
         engine.finish_tables(batch);
         engine
-    }
-
-    /// Does some work under the lock, then hands its reports to the observer.
-    pub(super) fn with_reports<T>(&self, observer: &dyn Observer, work: impl FnOnce(&mut Engine) -> T) -> T {
-        let mut engine = self.engine();
-        let result = work(&mut engine);
-        let reports = (engine.running.as_mut())
-            .filter(|running| !running.flows.reports.is_empty())
-            .map(|running| std::mem::take(&mut running.flows.reports));
-        let pin_moves = (engine.running.as_mut()).map(|running| std::mem::take(&mut running.flows.affinity_pins.moves));
-        self.sessions.store(
-            engine.running.as_ref().map_or(0, |running| running.flows.carried()),
-            Ordering::Relaxed,
-        );
-        drop(engine);
-        if let Some(mut reports) = reports {
-            observer.report(&reports);
-            // The buffer is used again, because growing a new one costs copies and page faults. The next census frees it.
-            reports.clear();
-            if let Some(running) = self
-                .engine()
-                .running
-                .as_mut()
-                .filter(|running| running.flows.reports.is_empty())
-            {
-                running.flows.reports = reports;
-            }
-        }
-        observer.move_pins(&pin_moves.unwrap_or_default());
-        result
     }
 
     /// Surveys the host after each change that the kernel announces, and on a timer. Also retries what failed to be written.

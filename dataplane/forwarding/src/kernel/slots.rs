@@ -37,6 +37,11 @@ impl Slot {
             .for_each(|(word, value)| word.store(value, Relaxed));
     }
 
+    #[inline]
+    pub(crate) fn first_word(&self) -> u64 {
+        self.mapping[0].load(Relaxed)
+    }
+
     /// Inverts the mapping's bit [`LEASED`].
     pub(crate) fn set_leased(&self) {
         let bit = Mapping {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Command, End, Listing, Peers, Phase, Role, Step, tenths};
 use crate::abi::{Code, FROM_CLIENT, FROM_ENDPOINT, flag, mode};
 use crate::lifetime::{self, SECOND};
-use crate::session::Reason;
+use crate::session::{Event, Reason};
 
 impl<P: Peers> Step<'_, P> {
     /// Whether the flow may close now. If another node may have counts that nothing else shows, this asks for them first.
@@ -93,7 +93,12 @@ impl<P: Peers> Step<'_, P> {
         if flow.has(flag::STICKY) {
             self.operate(Code::RefreshAffinity);
         }
-        self.operate(if lingers { Code::Release } else { Code::Unlink });
+        if !lingers {
+            self.operate(Code::Unlink);
+        } else if flow.has(flag::COUNTED) || !self.commands.contains(&Command::Report(Event::Opened)) {
+            // Unless the flow is new, an earlier operation may be about to count it.
+            self.operate(Code::Release);
+        }
     }
 
     /// Leaves the flow as it is, because a node that this one cannot reach may take it over.

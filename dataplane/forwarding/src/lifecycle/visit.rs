@@ -28,13 +28,14 @@ impl<P: Peers> Step<'_, P> {
             return self.end_replaced();
         }
         if self.flow.has(flag::CLOSED) {
-            return self.linger(situation.is_table_nearly_full);
+            return self.linger(situation.longest_linger);
         }
         self.check_for_gaps();
         let situation = Situation {
             is_carrier: self.life.role != Role::Replica,
             ..*situation
         };
+        self.life.ends_by_silence = situation.is_carrier && lifetime::is_half_closed(self.flow);
         let verdict = match self.life.order {
             Some(reason) if situation.is_carrier => Verdict::Close(reason),
             _ => lifetime::judge(self.flow, settings, &situation),
@@ -58,9 +59,9 @@ impl<P: Peers> Step<'_, P> {
         self.visit_at(due.min(latest).min(report_due));
     }
 
-    pub(super) fn linger(&mut self, is_table_nearly_full: bool) {
+    pub(super) fn linger(&mut self, longest: Option<i64>) {
         let closed = (self.life.published > 0).then(|| from_tenths(self.life.published));
-        let end = lifetime::end_of_linger(self.flow, closed.unwrap_or(self.flow.seen), is_table_nearly_full);
+        let end = lifetime::end_of_linger(self.flow, closed.unwrap_or(self.flow.seen), longest);
         if self.now >= end {
             self.operate(Code::Unlink);
         }

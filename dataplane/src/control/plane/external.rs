@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
 use guideway_accounting::handover::{KernelForwarding, Permits, SessionLabels};
-use guideway_accounting::{Accounting, ExternalEvent, ExternalSession, ExternalSessions};
+use guideway_accounting::{Accounting, ExternalSessions};
 use guideway_plan::health::CheckTarget;
 use guideway_plan::node::Protocol;
 use guideway_plan::pin::{PinKey, Replacement};
@@ -65,15 +65,6 @@ impl DataPlane {
 }
 
 impl ExternalReporter {
-    /// Counts events in the traffic statistics, the closed sessions, the listener and endpoint metrics and the access
-    /// log.
-    ///
-    /// Each call resolves the metric handles of its listeners and endpoints, so report in batches, a few times a
-    /// second.
-    pub fn count(&self, events: &[(ExternalSession, ExternalEvent)]) {
-        self.shared.accounting.report(events);
-    }
-
     /// Moves one reference to a pin between endpoints. The node needs a pin while it has references, the proxy's included.
     pub fn move_pin(&self, key: PinKey, from: Option<SocketAddr>, to: Option<SocketAddr>) {
         self.shared.update_pin(Move { key, from, to });

@@ -50,7 +50,7 @@ pub(super) fn is_needed(state: &State, forwarding: &Forwarding) -> bool {
     state.address_pools().next().is_some() || forwarding.has_routes()
 }
 
-/// Pulls until the peer has nothing more, and returns it.
+/// Pulls until the peer has nothing more and this node is not busy, and returns it.
 async fn catch_up(consensus: &Consensus, forwarding: &Arc<Forwarding>, peer: NodeId) -> NodeId {
     loop {
         let own = Arc::clone(forwarding);
@@ -63,10 +63,12 @@ async fn catch_up(consensus: &Consensus, forwarding: &Arc<Forwarding>, peer: Nod
             .call_peer(peer, pull.request.clone().into(), PULL_TIMEOUT)
             .await
             .ok();
-        let own = Arc::clone(forwarding);
+        let (own, has_answered) = (Arc::clone(forwarding), response.is_some());
         let has_more = spawn_blocking(move || own.forwarder.receive(&pull, response.as_deref())).await;
-        if !has_more.unwrap_or(false) {
-            return peer;
+        match (has_more.unwrap_or(false), forwarding.forwarder.busy_interval()) {
+            (true, _) => {}
+            (false, Some(pause)) if has_answered => tokio::time::sleep(pause).await,
+            (false, _) => return peer,
         }
     }
 }

@@ -63,14 +63,14 @@ impl Reports {
         self.symptoms.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn note_outcome(&self, report: &Report) {
+    fn note_outcome(&self, report: &Report, event: Event) {
         let row = &report.row;
         let Some((pool, endpoint)) = report.pool.as_ref().zip(row.endpoint) else {
             return;
         };
         let route = (&row.route, pool);
         let note = |outcome| self.reporter.note_flow(route, endpoint, outcome);
-        match (row.id.protocol, report.event) {
+        match (row.id.protocol, event) {
             (Protocol::Tcp, Event::Connected(_)) => self.reporter.note_attempt(route, endpoint, true),
             (Protocol::Tcp, Event::AttemptFailed(_) | Event::Redispatched(_)) => {
                 self.reporter.note_attempt(route, endpoint, false)
@@ -124,16 +124,20 @@ impl Observer for Reports {
         for run in reports.chunk_by(is_same_route) {
             if let Some(counts) = symptoms.get_mut(&(Arc::clone(&run[0].row.listener), Arc::clone(&run[0].row.route))) {
                 let counts = counts.get_or_insert_default();
-                run.iter().for_each(|report| count_failure(counts, report));
+                events(run).for_each(|(report, event)| count_failure(counts, report, event));
             }
         }
         drop(symptoms);
-        reports.iter().for_each(|report| self.note_outcome(report));
+        events(reports).for_each(|(report, event)| self.note_outcome(report, event));
     }
 }
 
-fn count_failure(counts: &mut Counts, report: &Report) {
-    let (basis, cause) = match report.event {
+fn events(reports: &[Report]) -> impl Iterator<Item = (&Report, Event)> {
+    (reports.iter()).flat_map(|report| report.events.iter().map(move |event| (report, *event)))
+}
+
+fn count_failure(counts: &mut Counts, report: &Report, event: Event) {
+    let (basis, cause) = match event {
         Event::Connected(_) => (Some(Basis::Attempts), None),
         Event::AttemptFailed(failure) | Event::Redispatched(failure) => match failure {
             Failure::Refused => (Some(Basis::Attempts), Some(Cause::ConnectRefused)),
@@ -159,8 +163,8 @@ fn count_failure(counts: &mut Counts, report: &Report) {
         counts.seen[cause.index()] += 1;
         counts.endpoints[cause.index()] = report.row.endpoint;
     }
-    counts.served += u64::from(matches!(report.event, Event::Opened | Event::Resumed));
-    counts.served = (counts.served).saturating_sub(matches!(report.event, Event::Closed(_) | Event::Released).into());
+    counts.served += u64::from(matches!(event, Event::Opened | Event::Resumed));
+    counts.served = (counts.served).saturating_sub(matches!(event, Event::Closed(_) | Event::Released).into());
 }
 
 /// Whether the endpoint has accepted a connection and ended it without a byte. The client may have answered that with a reset.

@@ -50,16 +50,16 @@ impl FlowTable {
             } else {
                 Event::AttemptFailed
             };
-            self.report(slot, flow, service, event(failure));
+            self.report((slot, flow), service, event(failure), pass.now);
         }
         // A handshake that the client did not finish was no session, as with the proxy.
         let has_failed = failure.is_some() && flow.is_tcp() && !flow.has(flag::REDISPATCHED);
         if has_failed && !end.was_listed {
-            self.report(slot, flow, service, Event::Opened);
+            self.report((slot, flow), service, Event::Opened, pass.now);
         }
         let reason = pass.program.close_reason(slot, flow, end.reason);
         if (end.was_listed || has_failed)
-            && let Some(report) = self.report(slot, flow, service, Event::Closed(reason))
+            && let Some(report) = self.report((slot, flow), service, Event::Closed(reason), pass.now)
         {
             report.performance = pass.program.performance(slot, flow);
             (report.row.age, report.row.bytes) = (end.duration.unwrap_or(report.row.age), end.bytes);

@@ -66,6 +66,7 @@ impl FlowTable {
         if flow.has(flag::CHANGED) {
             pass.program.kernel.dirty.mark(slot);
         }
+        self.has_step_reported = false;
         for command in commands.drain(..) {
             self.execute(pass, (slot, &flow), service, command);
         }
@@ -84,7 +85,7 @@ impl FlowTable {
         match command {
             Command::Publish => self.stream.log.push(flow),
             Command::Operate(code) => pass.operations.push(Operation::on(code, slot)),
-            Command::Report(event) => self.report_event(program, (slot, flow), service, event),
+            Command::Report(event) => self.report_event(pass, (slot, flow), service, event),
             Command::NoteTakeover => self.takeovers.add(slot, flow, pass.now),
             Command::StartLinger => {
                 if let Some(cell) = program.kernel.slots.get(slot) {
@@ -105,21 +106,23 @@ impl FlowTable {
 
     fn report_event(
         &mut self,
-        program: &Program,
+        pass: &Pass<'_>,
         (slot, flow): (u32, &Flow),
         service: Option<&Service>,
         mut event: session::Event,
     ) {
+        let program = &*pass.program;
         match &mut event {
             session::Event::Opened | session::Event::Resumed => self.carried += 1,
             session::Event::Released => self.carried = self.carried.saturating_sub(1),
             session::Event::Connected(time) => *time = program.connect_time(slot, flow),
             _ => {}
         }
-        if let Some(report) = self.report(slot, flow, service, event)
+        let takes_samples = self.turnover.takes_samples(flow.mapping.id);
+        if let Some(report) = self.report((slot, flow), service, event, pass.now)
             && matches!(event, session::Event::Transferred(_))
         {
-            report.measurements = program.take_measurements(slot, flow);
+            report.measurements = program.take_measurements(slot, flow, takes_samples);
         }
     }
 

@@ -84,27 +84,29 @@ pub(in crate::engine) fn row(
 }
 
 impl FlowTable {
-    /// Returns the report, unless the slot has no session.
-    pub(in crate::engine) fn report(
+    /// Adds an event to the report of the current step. Returns the report, unless the slot has no session.
+    pub(super) fn report(
         &mut self,
-        slot: u32,
-        flow: &Flow,
+        (slot, flow): (u32, &Flow),
         service: Option<&Service>,
         event: Event,
+        now: i64,
     ) -> Option<&mut Report> {
+        if self.has_step_reported && (self.reports.last_mut()).is_some_and(|last| last.events.try_push(event).is_ok()) {
+            return self.reports.last_mut();
+        }
         let tracked = self.tracked.get(slot as usize)?;
         let names = tracked.names.as_ref()?;
+        self.has_step_reported = true;
         let endpoint = SocketAddr::new(flow.mapping.reply.source().ip(), tracked.endpoint_port);
         self.reports.push(Report {
-            row: self
-                .handovers
-                .label(row(slot, flow, names, Some(endpoint), now()), flow),
+            row: self.handovers.label(row(slot, flow, names, Some(endpoint), now), flow),
             labels: self.handovers.labels(flow).cloned(),
             socket: names.socket,
             local: flow.mapping.client.destination(),
             source: source(flow),
             pool: service.and_then(|service| service.pool.clone()),
-            event,
+            events: [event].into_iter().collect(),
             counts_replies: flow.mapping.mode == mode::NAT,
             has_endpoint_ended_first: flow.has(flag::ENDPOINT_FIRST),
             measurements: Vec::new(),

@@ -11,21 +11,31 @@ use crate::engine::services::Services;
 use crate::engine::source_choice::SourceChoice;
 use crate::engine::{Engine, FlowTable, Program, now, number};
 use crate::kernel::DirtySlots;
-use crate::lifecycle::{Phase, tenths};
+use crate::lifecycle::{Life, Phase, tenths};
+use crate::turnover::Swept;
 
-/// Slots that are swept under one lock.
+/// Slots that are swept under one lock. A slice ends early once it has so many to read that their reports would not fit into the cache.
 const SLICE: u32 = 64 * DirtySlots::WORD;
+const READ_AT_ONCE: usize = 1024;
+
+/// Slots whose cache misses overlap. The atomic operations of a visit would otherwise wait for each in turn.
+const PREFETCHED: usize = 32;
 
 /// One pass over the table.
 #[derive(Default)]
 pub(crate) struct Sweep {
     next: u32,
+    /// The slots that had been used when it began. The flows in later ones would count twice toward their listeners' shares.
+    end: u32,
     is_full: bool,
     /// The plan's latest generation when the sweep began.
     generation: u64,
     /// By [`Kind`], without free slots.
     counts: [u32; 4],
     census: Option<SlotUsage>,
+    results: Swept,
+    /// The flows that have lingered since this time in tenths make room.
+    lingered_since: Option<u32>,
 }
 
 /// Usage figures that need a scan of every flow.
@@ -53,6 +63,11 @@ impl Sweep {
         self.next
     }
 
+    #[inline]
+    fn is_due(&self, life: &Life, now: u32) -> bool {
+        life.is_due(now) || self.lingered_since.is_some_and(|time| life.has_lingered_since(time))
+    }
+
     fn count(&mut self, kind: Kind) {
         if let Some(count) = self.counts.get_mut(kind as usize) {
             *count += 1;
@@ -63,7 +78,6 @@ impl Sweep {
 impl Engine {
     /// Sweeps the next slice. Returns whether there is more.
     pub(crate) fn sweep(&mut self, sweep: &mut Sweep) -> bool {
-        let synchronized = self.synchronized_peers();
         let Some(running) = self.running.as_mut().filter(|_| !self.is_standing_by) else {
             return false;
         };
@@ -73,27 +87,39 @@ impl Engine {
         }
         if sweep.next == 0 {
             sweep.is_full = running.flows.is_full_sweep_due();
+            (sweep.results.began, sweep.results.has_read_all) = (now(), sweep.is_full || sweep.census.is_some());
+            sweep.lingered_since = (running.flows.longest_linger).map(|longest| tenths(sweep.results.began - longest));
             sweep.generation = inputs.services.as_ref().map_or(0, Services::latest_generation);
             (running.flows.needs_full_sweep, running.flows.floods.needs_full_sweep) = (false, false);
             running.flows.floods.begin_counting(&running.program);
+            sweep.end = running.program.kernel.used_slots();
             if let Some(census) = &mut sweep.census {
                 census.sources = inputs.own_sources().collect();
                 let ports = |source| Some((source, inputs.nat_ports(source)?));
                 census.listener_sources = inputs.listener_sources().into_iter().filter_map(ports).collect();
             }
         }
-        let used = running.program.kernel.used_slots();
-        let end = used.min(sweep.next.saturating_add(SLICE));
         let mut pass = Pass::new(&mut running.program, inputs);
-        for slot in running.flows.slots_to_read(pass.program, sweep, end, pass.now) {
-            running.flows.sweep_slot(&mut pass, slot, sweep);
+        for slots in (running.flows.slots_to_read(pass.program, sweep, pass.now)).chunks(PREFETCHED) {
+            slots.iter().for_each(|slot| pass.program.kernel.prefetch(*slot));
+            for slot in slots {
+                running.flows.sweep_slot(&mut pass, *slot, sweep);
+            }
         }
         running.flows.free_unlinked(&mut pass);
         drop(pass);
-        sweep.next = end;
-        if end < used {
+        if sweep.next < sweep.end {
             return true;
         }
+        self.finish_sweep(sweep);
+        false
+    }
+
+    fn finish_sweep(&mut self, sweep: &mut Sweep) {
+        let synchronized = self.synchronized_peers();
+        let (Some(running), inputs) = (&mut self.running, &self.inputs) else {
+            return;
+        };
         running.flows.affinity_pins.scanned = sweep.generation;
         let (capacity, half_open) = (
             running.program.kernel.slots.len(),
@@ -104,6 +130,15 @@ impl Engine {
         let is_nearly_full = u64::from(occupied) * 4 > u64::from(capacity) * 3;
         running.flows.needs_full_sweep |=
             std::mem::replace(&mut running.flows.is_nearly_full, is_nearly_full) != is_nearly_full;
+        let (turnover, open) = (
+            &mut running.flows.turnover,
+            occupied - sweep.counts[Kind::Closed as usize],
+        );
+        turnover.note(Swept {
+            ended: now(),
+            ..sweep.results
+        });
+        running.flows.longest_linger = turnover.longest_linger(capacity, open, is_nearly_full);
         running
             .flows
             .floods
@@ -119,7 +154,6 @@ impl Engine {
             self.metrics.ports_used.set(census.fullest(&running.program.sources));
             running.forget_routes(inputs, census.endpoints, sweep.is_full);
         }
-        false
     }
 }
 
@@ -153,25 +187,29 @@ impl SlotUsage {
 }
 
 impl FlowTable {
-    /// The slots up to `end` that have changed or are due. The others are counted by their cached [`Kind`].
-    fn slots_to_read(&mut self, program: &Program, sweep: &mut Sweep, end: u32, now: i64) -> Vec<u32> {
+    /// Advances the sweep by a slice, and returns its slots that have changed or are due. The others are counted by their cached [`Kind`].
+    fn slots_to_read(&mut self, program: &Program, sweep: &mut Sweep, now: i64) -> Vec<u32> {
+        let end = sweep.end.min(sweep.next.saturating_add(SLICE));
         let (reads_all, now, mut slots) = (sweep.is_full || sweep.census.is_some(), tenths(now), Vec::new());
         if self.tracked.len() < end as usize {
             self.tracked.resize_with(end as usize, Tracked::default);
         }
-        for first in (sweep.next..end).step_by(DirtySlots::WORD as usize) {
+        while sweep.next < end && slots.len() < READ_AT_ONCE {
+            let first = sweep.next;
+            sweep.next = end.min(first + DirtySlots::WORD);
             let marks = program.kernel.dirty.take(first);
             for (bit, slot) in (0..DirtySlots::WORD).zip(first..) {
                 let is_dirty = marks >> bit & 1 != 0;
                 let Some(tracked) = self.tracked.get(slot as usize).filter(|_| slot < end) else {
-                    // It has come into use since the slice began.
+                    // It has come into use since the sweep began.
                     if is_dirty {
                         program.kernel.dirty.mark(slot);
                     }
                     continue;
                 };
-                let is_due = tracked.kind != Kind::Free && tracked.life.is_due(now);
-                if reads_all || is_due || (is_dirty && tracked.life.phase() != Phase::Lingering) {
+                let is_due = tracked.kind != Kind::Free && sweep.is_due(&tracked.life, now);
+                let is_waiting = matches!(tracked.life.phase(), Phase::Lingering | Phase::Unlinked);
+                if reads_all || is_due || (is_dirty && !is_waiting) {
                     slots.push(slot);
                 } else {
                     sweep.count(tracked.kind);
@@ -186,10 +224,14 @@ impl FlowTable {
             return;
         };
         let tracked = Tracked::of(&mut self.tracked, slot);
-        let is_due = tracked.life.is_due(tenths(pass.now));
+        let is_due = sweep.is_due(&tracked.life, tenths(pass.now));
         let flags = cell.flags.load(Relaxed);
         if flags & flag::USED == 0 {
             return;
+        }
+        if tracked.kind == Kind::Free {
+            sweep.results.new_flows += 1;
+            sweep.results.new_connections += u32::from(cell.read().is_tcp());
         }
         let kind_of = |is_carried| if is_carried { Kind::Carried } else { Kind::Replica };
         tracked.kind = match tracked.names {
@@ -218,12 +260,12 @@ impl FlowTable {
 
     /// Schedules the freeing of closed flows that were just unlinked, without another visit.
     fn free_unlinked(&mut self, pass: &mut Pass<'_>) {
-        let done = pass.flush();
+        let (done, now) = (pass.flush(), now());
         for operation in done.iter().filter(|operation| operation.code == Code::Unlink as u32) {
             if let Some(flow) = pass.read(operation.slot) {
                 let life = &mut Tracked::of(&mut self.tracked, operation.slot).life;
                 if life.is_over(&flow) {
-                    life.free_soon(now());
+                    life.free_soon(now);
                 }
             }
         }

@@ -71,8 +71,8 @@ impl Program {
         }
     }
 
-    /// Takes the samples since the last call, and asks for another.
-    pub(super) fn take_measurements(&self, slot: u32, flow: &Flow) -> Vec<Measurement> {
+    /// Takes the retransmissions and the samples since the last call, and asks for another.
+    pub(super) fn take_measurements(&self, slot: u32, flow: &Flow, wants_samples: bool) -> Vec<Measurement> {
         let (Some(timing), Some(cell)) = (self.timing(slot, flow), self.kernel.slots.get(slot)) else {
             return Vec::new();
         };
@@ -81,14 +81,19 @@ impl Program {
         let response =
             |age: usize| timing.responses[(usize::from(written) + RESPONSES - 1 - age) % RESPONSES].load(Relaxed);
         let time = |micros: u32| Duration::from_micros(micros.into());
-        let mut taken = Vec::with_capacity(if flow.is_tcp() { new + 2 } else { new });
-        taken.extend((0..new).map(|age| Measurement::ResponseTime(time(decode(response(age))))));
+        let mut taken = Vec::new();
+        if wants_samples {
+            taken.reserve_exact(if flow.is_tcp() { new + 2 } else { new });
+            taken.extend((0..new).map(|age| Measurement::ResponseTime(time(decode(response(age))))));
+        }
         for side in Side::BOTH.into_iter().filter(|_| flow.is_tcp()) {
-            if let rtt_us @ 1.. = timing.rtt_us[side.index()].load(Relaxed) {
+            if wants_samples && let rtt_us @ 1.. = timing.rtt_us[side.index()].load(Relaxed) {
                 taken.push(Measurement::RoundTripTime(side, time(rtt_us)));
             }
             let all = low_half(timing.retransmits[side.index()].load(Relaxed));
-            if let new @ 1.. = all.wrapping_sub(timing.counted_retransmits[side.index()].swap(all, Relaxed)) {
+            let counted = &timing.counted_retransmits[side.index()];
+            if let new @ 1.. = all.wrapping_sub(counted.load(Relaxed)) {
+                counted.store(all, Relaxed);
                 taken.push(Measurement::Retransmits(side, new.into()));
             }
         }

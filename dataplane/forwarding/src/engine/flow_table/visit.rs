@@ -26,10 +26,12 @@ impl FlowTable {
         let tracked = Tracked::of(&mut self.tracked, slot);
         if !flow.has(flag::UNLINKED) && tracked.life.is_over(&flow) {
             // Most visits are of this kind, and need nothing from the plan.
-            let is_table_nearly_full = self.is_nearly_full;
+            let longest = self.longest_linger;
             tracked.kind = Kind::Closed;
+            // A replica may have learned of the handshake together with the close.
+            self.floods.count(tracked, &flow, || None);
             self.takeovers.remove(slot);
-            self.step(pass, (slot, &flow), None, Event::Linger { is_table_nearly_full });
+            self.step(pass, (slot, &flow), None, Event::Linger { longest });
             return;
         }
         // The visit may change the cached `Kind`, so the next sweep must recompute it.
@@ -73,6 +75,11 @@ impl FlowTable {
             pass.now,
         );
         self.follow_visit(pass, slot, [&flow, &after], service);
+        // No more bytes can follow two FINs, so the linger begins while the slot is still in the cache.
+        let has_both_fins = flag::FIN.iter().all(|fin| after.has(*fin));
+        if has_both_fins && after.has(flag::CLOSED) && !flow.has(flag::CLOSED | flag::UNLINKED) {
+            self.visit(pass, slot);
+        }
     }
 
     fn merge_if_replaced(&mut self, pass: &mut Pass<'_>, slot: u32) {
@@ -153,6 +160,7 @@ impl FlowTable {
         Situation {
             now,
             is_table_nearly_full: self.is_nearly_full,
+            longest_linger: self.longest_linger,
             is_half_open_budget_low: is_nearly_full,
             is_under_pressure,
             ..Situation::default()

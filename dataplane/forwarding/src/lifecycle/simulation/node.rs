@@ -207,9 +207,7 @@ impl Node {
             },
         );
         let event = match life.is_over(flow) && !flow.has(flag::UNLINKED) {
-            true => Event::Linger {
-                is_table_nearly_full: false,
-            },
+            true => Event::Linger { longest: None },
             false => Event::Visit {
                 before,
                 settings,
