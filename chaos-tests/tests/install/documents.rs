@@ -3,6 +3,8 @@
 //! Needs root, which binds low ports, and kubectl, and the tools: ip.
 
 use std::collections::BTreeMap;
+use std::io::{ErrorKind, Write, read_to_string};
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 
 use guideway_chaos_tests::api::condition_of;
@@ -48,6 +50,43 @@ fn documented_manifests_take_effect() {
     }
     let protocols = applied.keys().filter(|page| page.contains("/protocols/")).count();
     assert_eq!(protocols, 9, "the protocols have their manifests: {applied:?}");
+}
+
+#[test]
+fn file_of_the_readme_serves_its_site_and_redirect_on_one_address() {
+    let boxes = Boxes::make(1);
+    boxes.enter(1);
+    let cluster = Cluster::start_single();
+    let kubectl = Kubectl::new(cluster.kubeconfig());
+    let blocks = page::blocks(Path::new("README.md"));
+    let file = blocks.iter().find(|block| block.language == "yaml").expect("a file");
+    for addresses in ["192.0.2.100", "192.0.2.110-192.0.2.119"] {
+        let text = format!("guideway pool create public {addresses}");
+        run(&kubectl, &Block { text, ..file.clone() }, addresses);
+        apply(&kubectl, file, addresses);
+        let [site, redirect, database] = [("shop", 443), ("http", 80), ("postgres", 5432)].map(|(name, port)| {
+            wait::until(name, || {
+                let path = "jsonpath={.status.addresses[0].value}";
+                let text = kubectl.run(&["get", "gateway", name, "-o", path])?;
+                let address = SocketAddr::new(text.trim().parse().map_err(|_| text.clone())?, port);
+                // The database's ACL resets this client.
+                match TcpStream::connect(address) {
+                    Err(error) if error.kind() != ErrorKind::ConnectionReset => Err(error.to_string()),
+                    Ok(_) | Err(_) => Ok(address),
+                }
+            })
+        });
+        assert_eq!(site.ip(), redirect.ip(), "{addresses}");
+        assert_eq!(site.ip() == database.ip(), !addresses.contains('-'), "{addresses}");
+        let mut client = TcpStream::connect(redirect).expect("it listens");
+        (client.write_all(b"GET /cart HTTP/1.1\r\nHost: shop.example.com\r\n\r\n")).expect("a request");
+        let answer = read_to_string(client).expect("an answer");
+        assert!(
+            answer.starts_with("HTTP/1.1 308") && answer.contains("https://shop.example.com/cart"),
+            "{answer}"
+        );
+        clean(&kubectl);
+    }
 }
 
 /// Every page of docs/, and README.
