@@ -152,8 +152,8 @@ impl<P: Peers> Step<'_, P> {
         let may_return = was_in_snapshot || (self.life.published > 0 && (self.flow.term > 0 || !lingers));
         self.flow.flags |= remote.flags & (flag::CLOSED | flag::ABORTED | flag::EXPIRED);
         self.commands.push(Command::StartLinger);
-        // The address may have left the carrier, which could then not send them.
-        if remote.has(flag::ABORTED) && self.peers.holds(remote) {
+        // The address may have left the carrier, which could then not send them. One that has it may have sent a FIN instead.
+        if remote.has(flag::ABORTED) && self.peers.adopts(remote) {
             self.commands.push(Command::ResetBothSides);
         }
         if may_return {
