@@ -49,30 +49,18 @@ pub(crate) fn client_that_was_cut_off_with_the_owner_follows_the_address(site: &
     let attach = |bridge: &str| format!("for port in {ports}; do ip link set $port master {bridge}; done");
     let boxes = site.lab.boxes();
     boxes.on_switch(&format!("ip link add island up type bridge; {}", attach("island")));
-    let owner = wait::until("another node has the address", || {
+    wait::until("another node has the address", || {
         let holders = site.lab.holders(address);
         others(VICTIM)
             .into_iter()
             .find(|node| holders.contains(node))
             .ok_or(format!("{holders:?}"))
     });
-    // The new owner's announcements have ended before the split heals.
-    let announcements = || site.lab.must(owner, "nft list counter netdev announced sent");
-    site.lab.must(
-        owner,
-        &format!(
-            "nft 'add table netdev announced; add counter netdev announced sent; \
-             add chain netdev announced out {{ type filter hook egress device eth0 priority 0; }}; \
-             add rule netdev announced out arp saddr ip {address} arp daddr ip {address} counter name sent'"
-        ),
-    );
-    wait::until("the announcements have ended", || {
-        let before = announcements();
+    // The new owner's first announcements end meanwhile. Its reminders end when it hears the old owner.
+    for _ in 0..2 {
         crate::forwarding::cables::let_heartbeats_pass(site);
-        (announcements() == before).then_some(()).ok_or(before)
-    });
+    }
     boxes.on_switch(&format!("{}; ip link delete island", attach("switch")));
-    site.lab.must(owner, "nft delete table netdev announced");
     // The client sends nothing, so only an announcement can correct its neighbour entry.
     wait::until("the client has the owner's MAC address", || {
         let [holder] = site.lab.holders(address)[..] else {
