@@ -169,6 +169,65 @@ impl<P: Peers> Step<'_, P> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::lifecycle::{Event, Life, Receipts};
+
+    /// Node 2, which holds the flow's address.
+    struct Holder {
+        receipts: Receipts,
+        has_carrier_left: bool,
+    }
+
+    impl Peers for Holder {
+        fn own(&self) -> u32 {
+            2
+        }
+        fn receipts(&self) -> &Receipts {
+            &self.receipts
+        }
+        fn confirmed(&self) -> i64 {
+            0
+        }
+        fn is_lost(&self, _: u32) -> bool {
+            false
+        }
+        fn holds(&self, _: &Flow) -> bool {
+            true
+        }
+        fn adopts(&self, _: &Flow) -> bool {
+            self.has_carrier_left
+        }
+        fn is_shared(&self, _: &Flow) -> bool {
+            true
+        }
+        fn may_miss_replies(&self, _: &Flow) -> bool {
+            false
+        }
+    }
+
+    #[test]
+    fn peer_resets_an_aborted_flow_only_if_its_address_has_left_the_carrier() {
+        for has_carrier_left in [false, true] {
+            let mut flow = Flow {
+                carrier: 1,
+                ..Flow::default()
+            };
+            let remote = Flow {
+                flags: flag::CLOSED | flag::ABORTED,
+                ..flow
+            };
+            let report = Event::Report {
+                remote: &remote,
+                was_in_snapshot: false,
+            };
+            let peers = Holder {
+                receipts: Receipts::default(),
+                has_carrier_left,
+            };
+            let mut commands = Vec::new();
+            Life::default().step(&mut flow, report, SECOND, &peers, &mut commands);
+            assert_eq!(commands.contains(&Command::ResetBothSides), has_carrier_left);
+        }
+    }
 
     #[test]
     fn snapshot_has_the_close_of_a_direct_return_connection() {
