@@ -106,6 +106,8 @@ pub(crate) struct Life {
     is_relayed: bool,
     /// Whether a peer has counted replies that this node has not.
     has_replies_elsewhere: bool,
+    /// Whether its record came from a peer that had already fallen silent. A node that is cut off still forwards for a while.
+    began_on_lost_peer: bool,
     /// Whether it is a DirectReturn connection that this node closes after some silence, because its client has.
     ends_by_silence: bool,
 }
@@ -316,6 +318,8 @@ impl<P: Peers> Step<'_, P> {
             if !self.flow.is_handed_over() {
                 self.life.listing = Listing::New;
             }
+        } else if self.flow.carrier != 0 {
+            self.life.began_on_lost_peer = self.peers.is_lost(self.flow.carrier);
         }
     }
 

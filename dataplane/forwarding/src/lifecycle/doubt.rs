@@ -114,7 +114,8 @@ impl<P: Peers> Step<'_, P> {
     /// Whether some of the flow's packets may have passed a node whose reports are missing.
     pub(super) fn lacks_reports(&self) -> bool {
         let gap = self.peers.receipts().gap();
-        gap.is_some_and(|gap| self.flow.created < gap.noticed) && self.peers.is_shared(self.flow)
+        let is_in_gap = gap.is_some_and(|gap| self.life.began_on_lost_peer || self.flow.created < gap.noticed);
+        is_in_gap && self.peers.is_shared(self.flow)
     }
 
     /// Doubts a flow once after each gap in the reports, and again when one side closes.

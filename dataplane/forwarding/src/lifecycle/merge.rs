@@ -171,6 +171,8 @@ mod tests {
     use super::*;
     use crate::lifecycle::{Event, Life, Receipts};
 
+    const LOST: u32 = 9;
+
     /// Node 2, which holds the flow's address.
     struct Holder {
         receipts: Receipts,
@@ -187,8 +189,8 @@ mod tests {
         fn confirmed(&self) -> i64 {
             0
         }
-        fn is_lost(&self, _: u32) -> bool {
-            false
+        fn is_lost(&self, node: u32) -> bool {
+            node == LOST
         }
         fn holds(&self, _: &Flow) -> bool {
             true
@@ -227,6 +229,59 @@ mod tests {
             Life::default().step(&mut flow, report, SECOND, &peers, &mut commands);
             assert_eq!(commands.contains(&Command::ResetBothSides), has_carrier_left);
         }
+    }
+
+    /// Node 1 has taken the flow over and probed its client, whose answer and the endpoint's reset have passed this node.
+    #[test]
+    fn end_of_a_flow_that_began_on_a_silent_peer_was_not_seen() {
+        let mut peers = Holder {
+            receipts: Receipts::default(),
+            has_carrier_left: false,
+        };
+        peers.receipts.note_loss(LOST, 0, SECOND);
+        let mut flow = Flow {
+            flags: flag::USED,
+            carrier: LOST,
+            created: 2 * SECOND,
+            ..Flow::default()
+        };
+        (flow.mapping.mode, flow.mapping.client.protocol) = (crate::abi::mode::NAT, crate::abi::TCP);
+        let (mut life, mut commands) = (Life::default(), Vec::new());
+        let claim = Event::Report {
+            remote: &Flow {
+                carrier: 1,
+                term: 1,
+                ..flow
+            },
+            was_in_snapshot: false,
+        };
+        life.step(&mut flow, claim, 3 * SECOND, &peers, &mut commands);
+        flow.flags |= flag::RST[FROM_ENDPOINT] | flag::NO_SOCKET;
+        (flow.bytes, flow.packets, flow.seen) = ([1, 0], [1, 1], 4 * SECOND);
+        let settings = lifetime::FlowSettings {
+            idle: 3600 * SECOND,
+            max_duration: None,
+            replies: None,
+            gone: None,
+            follows_table: false,
+        };
+        for (now, before) in [(4 * SECOND, flag::ANY_ACTIVE), (10 * SECOND, 0)] {
+            let situation = lifetime::Situation {
+                now,
+                ..Default::default()
+            };
+            let visit = Event::Visit {
+                before,
+                settings: &settings,
+                situation: &situation,
+            };
+            life.step(&mut flow, visit, now, &peers, &mut commands);
+        }
+        let ends = commands.iter().filter_map(|command| match command {
+            Command::Log(end) => Some((end.reason, end.bytes)),
+            _ => None,
+        });
+        assert_eq!(Vec::from_iter(ends), [(crate::session::Reason::EndNotSeen, [0, 0])]);
     }
 
     #[test]
