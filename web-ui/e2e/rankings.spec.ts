@@ -14,7 +14,7 @@ const given = (name: string): string => process.env[`GUIDEWAY_${name}`] ?? "";
 const guideway = async (line: string) => (await promisify(execFile)(binary, line.split(" "))).stdout;
 
 const ADDRESS = given("ADDRESS");
-const [CROWD = "", SECOND = "", THIRD = "", BACKGROUND = "", FORWARDED = "", PROXIED = "", SLEEPER = ""] =
+const [LARGEST = "", SECOND = "", THIRD = "", BACKGROUND = "", FORWARDED = "", PROXIED = "", SLEEPER = ""] =
   given("CLIENTS").split(" ");
 const [NAT_PORT, PROXY_PORT] = [7000, 7001];
 const KIB = 1024;
@@ -87,7 +87,7 @@ async function topOfCommand(): Promise<string | undefined> {
 
 test("the top of every ranking follows the traffic, on first opening and through a power cut", async ({ context }) => {
   test.setTimeout(600_000);
-  await inBatches(12_000, (number) => openFlow(NAT_PORT, CROWD, 2_000 + number));
+  await inBatches(12_000, (number) => openFlow(NAT_PORT, LARGEST, 2_000 + number));
   await inBatches(3_000, (number) => openFlow(PROXY_PORT, SECOND, 2_000 + number));
   await inBatches(2_897, () => hold(ADDRESS, NAT_PORT, THIRD));
   await inBatches(2_000, () => hold(ADDRESS, PROXY_PORT, THIRD));
@@ -115,9 +115,9 @@ test("the top of every ranking follows the traffic, on first opening and through
   const groups = await open("group=client&rank=throughput");
   for (const page of [list, groups]) expect(await firstRow(page).innerText()).toContain(FORWARDED);
   const bySessions = await open("group=client");
-  const crowds = bySessions.locator("tbody tr:nth-child(-n+3) td:nth-child(-n+2)");
-  await expect(crowds).toHaveText([CROWD, "12,000", THIRD, "4,897", SECOND, "3,000"]);
-  expect(await guideway("sessions top --by sessions --once")).toMatch(new RegExp(`CLIENT\n12000 .* ${CROWD}\n4897 `));
+  const leaders = bySessions.locator("tbody tr:nth-child(-n+3) td:nth-child(-n+2)");
+  await expect(leaders).toHaveText([LARGEST, "12,000", THIRD, "4,897", SECOND, "3,000"]);
+  expect(await guideway("sessions top --by sessions --once")).toMatch(new RegExp(`CLIENT\n12000 .* ${LARGEST}\n4897 `));
   await bySessions.close();
   const views = [list, groups];
   await expectLeader("the first opening", views, FORWARDED, 300 * KIB);
