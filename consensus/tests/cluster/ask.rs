@@ -26,7 +26,7 @@ async fn rpc_reaches_every_member_including_self() {
     assert_eq!(unknown, Err(PeerRpcError::NotAMember { node: NodeId(9) }));
 
     let lost = cluster.members[1].id;
-    cluster.members[1].crash();
+    cluster.members[1].stop().await;
     let unanswered = cluster.members[0].node().call_peer(lost, request, TIMEOUT).await;
     assert!(
         matches!(&unanswered, Err(PeerRpcError::NoAnswer { node, .. }) if *node == cluster.members[1].facts.name),

@@ -99,8 +99,8 @@ async fn leader_transfers_before_shutdown() {
 async fn last_running_node_has_no_successor() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let leader = cluster.leader().await;
-    cluster.members[(leader + 1) % 3].crash();
-    cluster.members[(leader + 2) % 3].crash();
+    cluster.members[(leader + 1) % 3].stop().await;
+    cluster.members[(leader + 2) % 3].stop().await;
     let handed = cluster.members[leader].node().resign().await;
     assert_eq!(handed, Err(TransferError::NoSuccessor));
 }

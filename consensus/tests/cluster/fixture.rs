@@ -92,16 +92,20 @@ impl Member {
         }
     }
 
-    /// Stops without a leadership transfer.
+    /// Stops without a leadership transfer, and returns once the node answers no peer.
+    pub(crate) async fn stop(&mut self) {
+        self.running.take().expect("the member runs").shutdown().await;
+    }
+
+    /// Begins to stop without a leadership transfer. The node may answer for another moment.
     pub(crate) fn crash(&mut self) {
         drop(self.running.take());
     }
 
     /// Hands leadership over if it has it and there is a successor, and stops.
     pub(crate) async fn shut_down(&mut self) {
-        let node = self.running.take().expect("the member runs");
-        drop(node.resign().await);
-        node.shutdown().await;
+        drop(self.node().resign().await);
+        self.stop().await;
     }
 
     /// A token for joining through this member.

@@ -103,7 +103,7 @@ async fn quorum_loss_leaves_only_local_reads() {
     cluster.equal_states().await;
     for member in &mut cluster.members {
         if member.id != cluster_id(leader) {
-            member.crash();
+            member.stop().await;
         }
     }
     let alone = cluster.members[leader].node().clone();
