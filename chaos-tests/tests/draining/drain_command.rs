@@ -157,7 +157,7 @@ pub(crate) fn a_drain_says_what_it_waits_for_and_closes_idle_sessions(cluster: &
         );
         assert_answer_and_fin(idle);
         drop(answered);
-        wait_for_output(&drain, "1 sessions are left: 1 on node-1; 1 busy");
+        wait_for_output(&drain, "1 session is left: 1 on node-1; 1 busy");
         asked.write_all(b"pong").expect("still open");
         assert_answer_and_fin(busy);
         drop(asked);

@@ -6,12 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_maglev::{Target, Weighted, flatten};
+use guideway_resources::kind::Kind;
+use guideway_resources::level;
 use guideway_resources::probe::{CheckTarget, Exclusion};
-use guideway_resources::resource::{AnyRoute, Failback};
-use guideway_resources::settings::{Affinity, AffinityKind};
+use guideway_resources::resource::{AnyRoute, BackendTrafficPolicySpec, Failback, UdpBalancing};
+use guideway_resources::settings::{Affinity, AffinityKind, Algorithm};
 use guideway_status::backend_traffic;
 
 use crate::record::{PoolRecord, Ramp, WeightedList, endpoints};
+use crate::rounding;
 pub use crate::share::Candidates;
 use crate::share::{Share, StandbyEndpoints, kept_endpoints, shares};
 use crate::steering::Steering;
@@ -24,6 +27,8 @@ const UDP_IDLE: Duration = Duration::from_secs(60);
 pub struct DesiredPool {
     refs: Vec<DesiredShare>,
     steering: Steering,
+    /// Whether the weights are [corrected](rounding::correct) for the table. Other algorithms than Maglev follow them exactly.
+    corrects_rounding: bool,
     /// Endpoints that may have sessions without being in a table, ascending: draining and standby ones.
     pub draining: Arc<[SocketAddr]>,
     /// The idle timeout of pinned flows and affinity entries, in milliseconds.
@@ -211,6 +216,9 @@ impl DesiredPool {
     pub fn weighted(&self, excluded: &BTreeSet<CheckTarget>, ramp: &Ramp) -> WeightedList {
         let mut list = self.unsteered(excluded, ramp);
         self.steering.apply(&mut list);
+        if self.corrects_rounding {
+            rounding::correct(&mut list);
+        }
         list.into()
     }
 
@@ -355,6 +363,7 @@ pub fn desired_pool(state: &dyn CompilerView, route: &AnyRoute<'_>, originates_t
     DesiredPool {
         refs: refs.collect(),
         steering,
+        corrects_rounding: state.level() >= level::EXACT_SHARES && algorithm(state, route) == Algorithm::Maglev,
         draining: draining.into_iter().collect(),
         idle_ms: u64::try_from(idle).unwrap_or(u64::MAX),
         has_quorum,
@@ -362,6 +371,19 @@ pub fn desired_pool(state: &dyn CompilerView, route: &AnyRoute<'_>, originates_t
         deposed,
         client_affinity,
     }
+}
+
+/// The algorithm that selects a route's endpoints.
+pub(crate) fn algorithm(state: &dyn CompilerView, route: &AnyRoute<'_>) -> Algorithm {
+    match backend_traffic::of_rule(state, route) {
+        Some(policy) if is_per_datagram(route, &policy.spec) => Algorithm::RoundRobin,
+        Some(policy) => policy.spec.algorithm(),
+        None => Algorithm::Maglev,
+    }
+}
+
+pub(crate) fn is_per_datagram(route: &AnyRoute<'_>, policy: &BackendTrafficPolicySpec) -> bool {
+    route.kind == Kind::UdpRoute && policy.udp.balancing == Some(UdpBalancing::PerDatagram)
 }
 
 /// A route's session affinity.

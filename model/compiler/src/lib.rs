@@ -12,6 +12,7 @@ mod flow_quota;
 mod group;
 mod pool;
 pub mod record;
+mod rounding;
 mod share;
 mod steering;
 mod tables;

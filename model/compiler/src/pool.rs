@@ -6,15 +6,14 @@ use std::sync::Arc;
 
 use guideway_maglev::{Table, Target, flatten};
 use guideway_plan::plan::{Balancing, EndpointPhase, Entry, Phase, Pool, PoolId, Standby};
-use guideway_resources::kind::Kind;
 use guideway_resources::object::ObjectKey;
-use guideway_resources::resource::{AnyRoute, UdpBalancing};
+use guideway_resources::resource::AnyRoute;
 use guideway_resources::sealing::Sealer;
 use guideway_resources::settings::{Affinity, AffinityKind, Algorithm};
 use guideway_status::backend_traffic;
 
 use crate::cache::CompiledPool;
-use crate::desired::affinity;
+use crate::desired::{affinity, algorithm, is_per_datagram};
 use crate::group::{by_server, group_of};
 use crate::record::{PoolRecord, WeightedList, names};
 use crate::share::{Share, kept_endpoints, shares};
@@ -59,7 +58,12 @@ impl PoolBuilder<'_> {
         let past = self.state.past_phases(record).into_iter().filter_map(phase).collect();
         // After a cancelled drain, existing sessions stay on the endpoint while it waits to rejoin the tables.
         let waiting = record.waiting.iter().flat_map(|list| list.iter());
-        let waiting = waiting.map(|weighted| weighted.target);
+        let listed = record
+            .active
+            .iter()
+            .chain(record.prepared.iter().flat_map(|list| list.iter()));
+        let without_rows = listed.filter(|weighted| weighted.weight == 0);
+        let waiting = waiting.chain(without_rows).map(|weighted| weighted.target);
         let draining = record.draining.iter().map(|address| Target::Endpoint(*address));
         let down = record.health.down.iter().map(|address| Target::Endpoint(*address));
         for target in waiting.chain(draining).chain(down) {
@@ -113,7 +117,8 @@ impl PoolBuilder<'_> {
             table.fill(self.pause);
         }
         let indices = if is_grouped {
-            let listed = list.iter().take(table.targets().len());
+            let with_rows = list.iter().filter(|weighted| weighted.weight > 0);
+            let listed = with_rows.take(table.targets().len());
             listed.map(|weighted| entries.index_of(weighted.target)).collect()
         } else {
             table.targets().iter().map(|target| entries.index_of(*target)).collect()
@@ -126,18 +131,16 @@ impl PoolBuilder<'_> {
         let Some(policy) = backend_traffic::of_rule(self.state, route) else {
             return Balancing::default();
         };
-        let per_datagram = route.kind == Kind::UdpRoute && policy.spec.udp.balancing == Some(UdpBalancing::PerDatagram);
-        let algorithm = match policy.spec.algorithm() {
-            _ if per_datagram => Algorithm::RoundRobin,
-            Algorithm::Maglev => return Balancing::default(),
-            other => other,
-        };
+        let algorithm = algorithm(self.state, route);
+        if algorithm == Algorithm::Maglev {
+            return Balancing::default();
+        }
         let wanted = record.wanted().iter();
         let endpoints = wanted.filter(|weighted| matches!(weighted.target, Target::Endpoint(_)));
         let weights = endpoints.map(|weighted| (entries.index_of(weighted.target), weighted.weight));
         Balancing {
             algorithm,
-            per_datagram,
+            per_datagram: is_per_datagram(route, &policy.spec),
             weights: weights.collect(),
             scope: policy.spec.balancing_scope(),
         }

@@ -158,3 +158,9 @@ pub const SESSION_GROUPS: u32 = 12;
 
 /// From this level on, an ExposurePolicy also applies to the probes of health checks that are older than it.
 pub const FILTERED_PROBES: u32 = 12;
+
+/// From this level on, thousands of light endpoints together get their share of a table.
+pub const EXACT_SHARES: u32 = 12;
+
+/// From this level on, the condition of a Drain counts one session in the singular.
+pub const SINGULAR_SESSION: u32 = 12;

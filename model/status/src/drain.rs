@@ -141,6 +141,9 @@ fn drained(state: &dyn StateView, drain: &Drain, phase: DrainPhase) -> Derived {
             .map(|node| format!("{} on {}", node.sessions, node.node))
             .collect();
         match drain.remaining() {
+            Some(1) if state.level() >= level::SINGULAR_SESSION => {
+                format!("1 session is left: {}", enumerate(&nodes, ", "))
+            }
             Some(total) => format!("{total} sessions are left: {}", enumerate(&nodes, ", ")),
             None => "no node has reported yet how many sessions are left".to_owned(),
         }

@@ -160,6 +160,26 @@ fn services_resolve_to_ready_endpoints() {
 }
 
 #[test]
+fn light_backend_ref_with_thousands_of_endpoints_gets_its_share() {
+    let refs = json!([{"name": "s", "port": 80, "weight": 99}, {"name": "many", "port": 80, "weight": 1}]);
+    let mut world = World::new();
+    world.create(service("s", 80));
+    world.create(slice("e", "s", 80, &["10.0.0.1"]));
+    world.create(service("many", 80));
+    for subnet in 0..20 {
+        let addresses = Vec::from_iter((1..=250).map(|host| format!("10.1.{subnet}.{host}")));
+        let addresses = Vec::from_iter(addresses.iter().map(String::as_str));
+        world.create(slice(&format!("many-{subnet}"), "many", 80, &addresses));
+    }
+    world.create(gateway("g", json!([tcp("pg", 5432)])));
+    world.create(route("r", "g", refs));
+    let plan = compile(&world.state, None);
+    let pool = pool(&plan);
+    assert_eq!(pool.table.shares()[0], 65_537 - 656);
+    assert_eq!(pool.ready().count(), 5001);
+}
+
+#[test]
 fn terminating_endpoints_drain_unless_none_is_ready() {
     let mut world = world_with(to_s());
     world.create(service("s", 80));

@@ -1,0 +1,111 @@
+//! Keeps the rounding of weights to table rows from adding up over many endpoints.
+//!
+//! A table rounds each endpoint's share, and gives it at least one row. Equal weights are rounded alike, so 5 000 endpoints that share 1 %
+//! would get 7.6 %.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use guideway_maglev::{Seed, Table, TableSize, Target, Weighted, hash};
+
+const ROWS: u128 = TableSize::DEFAULT.rows() as u128;
+/// The endpoints of one weight may be off by so many rows together, or by a hundredth of their share.
+const TOLERATED_ROWS: usize = 16;
+/// Nothing here needs to be secret.
+const SEED: Seed = Seed([0; 16]);
+
+/// If the table of a list would be far from its weights, replaces them with numbers of rows. An endpoint with 0 stays in the pool and
+/// keeps its sessions, but gets no new one.
+pub(crate) fn correct(list: &mut [Weighted]) {
+    if list.len() <= TOLERATED_ROWS {
+        return;
+    }
+    let mut by_weight = BTreeMap::<u64, Vec<usize>>::new();
+    for (place, weighted) in list.iter().enumerate() {
+        by_weight.entry(weighted.weight).or_default().push(place);
+    }
+    if by_weight.len() == 1 {
+        return;
+    }
+    let Ok(table) = Table::deferred(TableSize::DEFAULT, SEED, list) else {
+        return;
+    };
+    let (rounded, exact) = (table.shares(), exact_rows(&by_weight));
+    let is_close = |(places, exact): (&Vec<usize>, &usize)| {
+        let rows: usize = places.iter().filter_map(|place| rounded.get(*place)).sum();
+        rows.abs_diff(*exact) <= TOLERATED_ROWS.max(exact / 100)
+    };
+    if by_weight.values().zip(&exact).all(is_close) {
+        return;
+    }
+    for (mut places, rows) in by_weight.into_values().zip(exact) {
+        places.sort_by_cached_key(|place| rank(list[*place].target));
+        for (position, place) in places.iter().enumerate() {
+            let extra = usize::from(position < rows % places.len());
+            list[*place].weight = (rows / places.len() + extra) as u64;
+        }
+    }
+}
+
+/// The rows of all endpoints of each weight. The running sum is rounded, so the errors cancel.
+fn exact_rows(by_weight: &BTreeMap<u64, Vec<usize>>) -> Vec<usize> {
+    let sums = (by_weight.iter()).map(|(weight, places)| u128::from(*weight) * places.len() as u128);
+    let total: u128 = sums.clone().sum();
+    let (mut weight, mut given, mut rows) = (0, 0, Vec::new());
+    for sum in sums {
+        weight += sum;
+        let due = (weight * ROWS).div_ceil(total);
+        rows.push(usize::try_from(due - given).unwrap_or_default());
+        given = due;
+    }
+    rows
+}
+
+/// Spreads the extra rows over the subnets. It ignores the port, so that the routes of an affinity group agree.
+fn rank(target: Target) -> u64 {
+    match target {
+        Target::Endpoint(address) => match address.ip() {
+            IpAddr::V4(ip) => hash(SEED, &ip.octets()),
+            IpAddr::V6(ip) => hash(SEED, &ip.octets()),
+        },
+        Target::Reject(_) => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, SocketAddr};
+
+    use super::*;
+
+    /// Each group is a number of endpoints and the weight of each.
+    fn list(groups: &[(usize, u64)]) -> Vec<Weighted> {
+        let weights = (groups.iter()).flat_map(|(count, weight)| std::iter::repeat_n(*weight, *count));
+        let weighted = |(weight, number): (u64, u32)| Weighted {
+            target: Target::Endpoint(SocketAddr::from((Ipv4Addr::from(number), 80))),
+            weight,
+        };
+        weights.zip(1..).map(weighted).collect()
+    }
+
+    #[test]
+    fn endpoints_of_one_weight_get_their_share_together() {
+        // 1 % in less than a row each, and 10.7 % in 1.4 rows each beside 11.7 rows each.
+        for (groups, expected) in [([(5000, 1), (10, 49_500)], 656), ([(5000, 14), (5000, 117)], 7004)] {
+            let mut list = list(&groups);
+            correct(&mut list);
+            let table = Table::build(TableSize::DEFAULT, SEED, &list).expect("a table");
+            let is_light = |owner: &&u16| table.targets()[usize::from(**owner)] < list[5000].target;
+            assert_eq!(table.rows().iter().filter(is_light).count(), expected);
+        }
+    }
+
+    #[test]
+    fn list_that_a_table_follows_closely_is_unchanged() {
+        for groups in [&[(10_000, 3)][..], &[(1000, 100), (5, 10)], &[(3, 1), (100, 1_000_000)]] {
+            let mut corrected = list(groups);
+            correct(&mut corrected);
+            assert_eq!(corrected, list(groups));
+        }
+    }
+}
