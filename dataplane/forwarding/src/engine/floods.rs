@@ -52,6 +52,8 @@ pub(super) struct Floods {
     next_spare: Usage,
     sweeps: usize,
     decayed: i64,
+    /// Whether the allowances were last written without any flow or flood.
+    is_at_rest: bool,
     /// What the cookie keys in the kernel were derived from.
     keys: Option<([u8; 16], u64)>,
     /// Whether a listener's pressure has changed, so that its flows must be judged again.
@@ -195,6 +197,7 @@ impl Floods {
 
     pub(super) fn end_counting(&mut self, program: &mut Program, inputs: &Inputs, used_slots: u32) {
         let (now, capacity) = (now(), program.max_half_open().into());
+        let mut is_at_rest = used_slots == 0 && self.spare.taken == self.next_spare.taken;
         (self.used_slots, self.spare) = (used_slots.into(), self.next_spare);
         let decays = now >= self.decayed + DECAY_INTERVAL;
         if decays {
@@ -206,10 +209,15 @@ impl Floods {
             }
             let was_on = share.pressure.is_on();
             let is_flooded = share.name.as_ref().is_some_and(|name| inputs.flooded.contains(&**name));
+            let has_taken = share.usage.taken != share.next_usage.taken;
             share.observe(now, capacity, is_flooded);
+            is_at_rest &= !has_taken && share.is_idle() && share.short_lived == 0 && now >= share.flooded_until;
             self.needs_full_sweep |= share.pressure.is_on() != was_on;
         }
-        program.has_failed |= self.write_allowances(program).is_err();
+        let was_at_rest = std::mem::replace(&mut self.is_at_rest, is_at_rest);
+        if !(was_at_rest && is_at_rest) {
+            program.has_failed |= self.write_allowances(program).is_err();
+        }
     }
 
     fn write_allowances(&mut self, program: &mut Program) -> Result<(), MapError> {

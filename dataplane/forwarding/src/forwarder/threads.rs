@@ -16,7 +16,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::{Forwarder, Shared, reporting};
-use crate::engine::{Batch, Engine, Sweep, now};
+use crate::engine::{Batch, Engine, Routes, Sweep, now};
 use crate::lifetime::SECOND;
 use crate::session::Observer;
 
@@ -32,6 +32,7 @@ const EVENT_INTERVAL: Duration = Duration::from_millis(10);
 /// Without a program, host problems and expired traces are looked at this often.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const SURVEY_INTERVAL: Duration = Duration::from_secs(2);
+const LONGEST_SURVEY_INTERVAL: Duration = Duration::from_secs(30);
 /// Without a renewal for this long, the program is about to take the process for dead (`ABANDONED_NS` in `bpf/fast_path.h`).
 const STALL: i64 = 10 * SECOND;
 
@@ -185,31 +186,41 @@ impl Shared {
 
     /// Surveys the host after each change that the kernel announces, and on a timer. Also retries what failed to be written.
     pub(super) fn follow_routes(&self) {
-        let (mut monitor, mut pause) = (None, Duration::ZERO);
+        let (mut monitor, mut pause, mut next_survey) = (None, Duration::ZERO, Instant::now());
         while self.pause(pause) {
-            let Some(survey) = self
-                .engine()
-                .running
-                .as_ref()
-                .map(|running| running.program.routes.survey())
-            else {
+            if self.engine().running.is_none() {
                 self.wait_for_program();
                 pause = Duration::ZERO;
                 continue;
-            };
+            }
             monitor = monitor.or_else(|| Monitor::open().ok());
             monitor.iter().for_each(Monitor::clear);
-            let started = thread_cpu_time();
-            let found = survey().inspect_err(|error| tracing::debug!(%error, "failed to read the routes"));
-            self.engine().repair_host(found.ok());
-            // With thousands of endpoints or a stream of changes, this takes at most a twentieth of a core.
-            let next = Instant::now() + (20 * (thread_cpu_time() - started)).min(15 * SURVEY_INTERVAL);
+            let (started, is_due) = (thread_cpu_time(), Instant::now() >= next_survey);
+            let found = if is_due { self.survey() } else { None };
+            let has_surveyed = found.is_some();
+            self.engine().repair_host(found);
+            // With thousands of endpoints, a stream of changes takes at most a twentieth of a core, and the timer far less.
+            let cost = thread_cpu_time() - started;
+            let next = Instant::now() + (20 * cost).min(LONGEST_SURVEY_INTERVAL);
+            if has_surveyed && monitor.is_some() {
+                next_survey = Instant::now() + (500 * cost).min(LONGEST_SURVEY_INTERVAL);
+            }
             drop(self.with_tables(Engine::retired_tables));
             let mut sources = vec![PollFd::new(&self.stop_event, PollFlags::IN)];
             sources.extend(monitor.iter().map(|monitor| PollFd::new(monitor, PollFlags::IN)));
-            let _interrupted = poll(&mut sources, Timespec::try_from(SURVEY_INTERVAL).ok().as_ref()).is_err();
+            if poll(&mut sources, Timespec::try_from(SURVEY_INTERVAL).ok().as_ref()) != Ok(0) {
+                next_survey = Instant::now();
+            }
             pause = next.saturating_duration_since(Instant::now());
         }
+    }
+
+    /// Reads the interfaces and routes without the lock.
+    fn survey(&self) -> Option<Routes> {
+        let survey = self.engine().running.as_ref()?.program.routes.survey();
+        survey()
+            .inspect_err(|error| tracing::debug!(%error, "failed to read the routes"))
+            .ok()
     }
 }
 
