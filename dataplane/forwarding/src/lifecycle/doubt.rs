@@ -4,7 +4,7 @@
 //! silent, its client gets keepalive probes. A client without the connection resets it. One in TIME-WAIT answers with an ACK, which the
 //! endpoint resets. A live connection only exchanges ACKs. The answers show that the connection has ended, and not how.
 
-use super::{Command, Listing, Peers, Phase, Role, Step};
+use super::{Command, Life, Listing, Peers, Phase, Role, Step};
 use crate::abi::{Code, FROM_CLIENT, FROM_ENDPOINT, Flow, flag, mode};
 use crate::lifetime::{self, SECOND};
 use crate::session::Reason;
@@ -108,6 +108,13 @@ fn is_half_closed(flow: &Flow) -> bool {
 fn can_be_probed(flow: &Flow) -> bool {
     let has_ended = flow.mapping.mode == mode::DIRECT_RETURN && flow.has(flag::FIN[FROM_CLIENT]);
     flow.is_tcp() && flow.is_session() && !flow.is_pending() && !has_ended
+}
+
+impl Life {
+    /// Whether the flow's latest packets may have passed a lost node, because none has come since.
+    pub(crate) fn may_lack_latest_packets(&self, flow: &Flow) -> bool {
+        (self.doubt.as_ref()).is_some_and(|doubt| doubt.follows_gap && doubt.packets == flow.packets)
+    }
 }
 
 impl<P: Peers> Step<'_, P> {

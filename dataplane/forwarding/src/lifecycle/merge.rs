@@ -172,6 +172,13 @@ mod tests {
     use crate::lifecycle::{Event, Life, Receipts};
 
     const LOST: u32 = 9;
+    const SETTINGS: lifetime::FlowSettings = lifetime::FlowSettings {
+        idle: 3600 * SECOND,
+        max_duration: None,
+        replies: None,
+        gone: None,
+        follows_table: false,
+    };
 
     /// Node 2, which holds the flow's address.
     struct Holder {
@@ -258,13 +265,6 @@ mod tests {
         life.step(&mut flow, claim, 3 * SECOND, &peers, &mut commands);
         flow.flags |= flag::RST[FROM_ENDPOINT] | flag::NO_SOCKET;
         (flow.bytes, flow.packets, flow.seen) = ([1, 0], [1, 1], 4 * SECOND);
-        let settings = lifetime::FlowSettings {
-            idle: 3600 * SECOND,
-            max_duration: None,
-            replies: None,
-            gone: None,
-            follows_table: false,
-        };
         for (now, before) in [(4 * SECOND, flag::ANY_ACTIVE), (10 * SECOND, 0)] {
             let situation = lifetime::Situation {
                 now,
@@ -272,7 +272,7 @@ mod tests {
             };
             let visit = Event::Visit {
                 before,
-                settings: &settings,
+                settings: &SETTINGS,
                 situation: &situation,
             };
             life.step(&mut flow, visit, now, &peers, &mut commands);
@@ -282,6 +282,34 @@ mod tests {
             _ => None,
         });
         assert_eq!(Vec::from_iter(ends), [(crate::session::Reason::EndNotSeen, [0, 0])]);
+    }
+
+    #[test]
+    fn idle_time_of_a_flow_from_a_lost_node_is_unknown_until_its_next_packet() {
+        let peers = Holder {
+            receipts: Receipts::default(),
+            has_carrier_left: true,
+        };
+        let mut flow = Flow {
+            flags: flag::USED,
+            carrier: LOST,
+            ..Flow::default()
+        };
+        (flow.mapping.mode, flow.mapping.client.protocol) = (crate::abi::mode::NAT, crate::abi::TCP);
+        let mut life = Life::default();
+        let situation = lifetime::Situation {
+            now: SECOND,
+            ..Default::default()
+        };
+        let visit = Event::Visit {
+            before: 0,
+            settings: &SETTINGS,
+            situation: &situation,
+        };
+        life.step(&mut flow, visit, SECOND, &peers, &mut Vec::new());
+        assert!(life.may_lack_latest_packets(&flow));
+        flow.packets[FROM_CLIENT] += 1;
+        assert!(!life.may_lack_latest_packets(&flow));
     }
 
     #[test]

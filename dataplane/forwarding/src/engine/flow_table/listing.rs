@@ -121,10 +121,13 @@ impl FlowTable {
 
     pub(super) fn session_row(&self, inputs: &Inputs, slot: u32, flow: &Flow, now: i64) -> SessionRow {
         let tracked = self.tracked.get(slot as usize);
-        SessionRow {
-            rates: tracked.map_or([0; 2], |tracked| tracked.life.rates(flow, now)),
-            ..self.handovers.label(self.flow_row(inputs, slot, flow, now), flow)
+        let mut row = self.handovers.label(self.flow_row(inputs, slot, flow, now), flow);
+        row.rates = tracked.map_or([0; 2], |tracked| tracked.life.rates(flow, now));
+        // A busy connection must not be closed as the idlest because its node has not reported its last requests.
+        if inputs.is_lost(flow.carrier) || tracked.is_some_and(|tracked| tracked.life.may_lack_latest_packets(flow)) {
+            (row.idle, row.is_answered) = (Duration::ZERO, false);
         }
+        row
     }
 
     fn flow_row(&self, inputs: &Inputs, slot: u32, flow: &Flow, now: i64) -> SessionRow {
