@@ -49,7 +49,11 @@ fn a_token_has_its_own_role_until_it_is_revoked() {
 
     let tokens = admin.names("apitokens");
     admin.fails(6, "token create jane --role veiw", "no role named \"veiw\"");
-    admin.fails(6, "token create jane --role view -n nowhere", "nowhere");
+    admin.fails(
+        6,
+        "token create jane --role view -n nowhere",
+        "no namespace \"nowhere\"",
+    );
     assert_eq!(admin.names("apitokens"), tokens);
 
     let bindings = "clusterrolebindings,rolebindings -A -l guideway.dev/token";

@@ -71,6 +71,11 @@ pub(crate) enum TokensError {
     /// `--role` names no role.
     #[error("--role: no role named {0:?}; `guideway get clusterroles` lists them. No token was created")]
     NoRole(String),
+    #[error(
+        "--namespace: there is no namespace {0:?}; `guideway tenant create` makes one for a team with addresses of its own, and \
+         `guideway apply` of a Namespace one that shares them. No token was created"
+    )]
+    NoNamespace(String),
     #[error("cannot write to standard output: {0}")]
     Output(#[from] io::Error),
 }
@@ -101,6 +106,11 @@ async fn create(client: &Client, arguments: &CreateArgs) -> Result<String, Token
     let expires = token.record.spec.expiration_timestamp;
     if let Some(role) = &arguments.role {
         let namespace = arguments.namespace.as_deref();
+        if let Some(namespace) = namespace
+            && binding::is_missing(client, namespace).await
+        {
+            return Err(TokensError::NoNamespace(namespace.to_owned()));
+        }
         let kind = binding::role_kind(client, role, namespace).await?;
         let kind = kind.ok_or_else(|| TokensError::NoRole(role.clone()))?;
         let change = ChangeSet {

@@ -21,6 +21,12 @@ const ROOT: &str = "/apis/rbac.authorization.k8s.io/v1";
 /// The label of a binding that holds the ID of its token.
 const LABEL: &str = "guideway.dev/token";
 
+/// Whether the namespace is known not to exist. A user may be allowed to bind roles in it without reading it.
+pub(super) async fn is_missing(client: &Client, namespace: &str) -> bool {
+    let path = format!("/api/v1/namespaces/{}", encoded(namespace));
+    matches!(client.has(&path).await, Ok(false))
+}
+
 /// `ClusterRole`, or `Role` if only the namespace has a role of this name; `None` if neither exists.
 pub(super) async fn role_kind(
     client: &Client,
