@@ -133,9 +133,8 @@ fn in_force(object: &Value) -> Result<(), String> {
             (&object["status"]["ancestors"][0]["conditions"], &["Accepted"])
         }
         "OIDCProvider" => return Ok(()),
-        "ACMECertificate" => return Ok(()),
-        "Drain" => (&object["status"]["conditions"], &["Accepted"]),
-        "IPAddressPool" | "Ban" | "Backend" | "Service" | "EndpointSlice" | "ExposurePolicy" | "ResourceQuota" => {
+        "IPAddressPool" | "Ban" | "Backend" | "Namespace" | "Secret" | "Service" | "EndpointSlice"
+        | "ExposurePolicy" | "ResourceQuota" => {
             return Ok(());
         }
         other => panic!("{other} has no rule in this test"),

@@ -20,7 +20,7 @@ const STATES: Record<string, string> = { Greeting: "handshake", HalfClosed: "hal
 
 export const stateLabel = (state = ""): string => STATES[state] ?? state.toLowerCase();
 
-/** The close reasons that docs/operations/statistics.md does not count as errors, and `closed` for an unknown reason. */
+/** The close reasons that docs/reference/access-log.md does not count as errors, and `closed` for an unknown reason. */
 const NOT_ERRORS = new Set([
   ...[
     "closed",

@@ -1,4 +1,4 @@
-//! Patroni on PostgreSQL with the manual's Backend, and 50 clients that write through every node and mode.
+//! Patroni on PostgreSQL with the manual's check, and 50 clients that write through every node and mode.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -10,6 +10,7 @@ use guideway_chaos_tests::lab::arrivals::Arrivals;
 use guideway_chaos_tests::lab::route::{Mode, Route};
 use guideway_chaos_tests::lab::site::{ENDPOINTS, IPV4, Site};
 use guideway_chaos_tests::lab::{NODES, OUTSIDE, bgp, others};
+use guideway_chaos_tests::manifest;
 use guideway_chaos_tests::patroni::{PORT, Patroni};
 use guideway_chaos_tests::random::Random;
 use guideway_chaos_tests::wait::{self, StopOnDrop};
@@ -79,9 +80,24 @@ pub(crate) fn switchover_refuses_nobody_and_no_fault_makes_two_writers(site: &mu
     });
 }
 
+/// Frees the service's port, and gives its check to every route of its Backend.
+fn keep_only_backend(site: &Site) {
+    guideway(site, "delete exposedservice db --cascade=orphan", "").expect("it leaves its parts");
+    let mut policy = json!({
+        "apiVersion": "guideway.dev/v1alpha1",
+        "kind": "BackendTrafficPolicy",
+        "metadata": {"name": "db", "namespace": manifest::NAMESPACE},
+    });
+    policy["spec"] = site.lab.api(1).read(&policy)["spec"].take();
+    policy["spec"]["targetRefs"] = json!([{"group": "guideway.dev", "kind": "Backend", "name": "db"}]);
+    site.lab.api(1).apply(&policy);
+    guideway(site, "delete tcproute/db gateway/db", "").expect("they are plain objects");
+}
+
 /// A route in each mode, all to the one Backend.
 fn serve(site: &Site) -> [SocketAddr; 3] {
     apply_recipe(site, "docs/tasks/single-writer.md");
+    keep_only_backend(site);
     let listeners = [Mode::Proxy, Mode::Nat, Mode::DirectReturn].map(|mode| {
         let mut route = Route::without_servers(site, "TCP", mode);
         if mode == Mode::DirectReturn {

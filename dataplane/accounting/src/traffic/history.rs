@@ -27,7 +27,7 @@ struct Sample {
     bytes: [f32; 2],
 }
 
-// docs/operations/statistics.md calculates the size of the history from this.
+// docs/operations/sizing.md has the size of the history that follows from this.
 const _: () = assert!(size_of::<Sample>() == 24);
 
 /// The step that contains a time.
