@@ -94,7 +94,7 @@ fn the_filter_matches_only_verified_clients() {
     let misleading = r#"","client":"192.0.2.66:1","reason":"bad_hello"}"#;
     let lines = [
         line("tcp", "192.0.2.1:40000", "a.test", "no_sni_match"),
-        line("tcp", "[2001:db8::2]:40000", "a.test", "bad_client_certificate"),
+        line("tcp", "[2001:db8::2]:40000", "a.test", "bad_client_certificate").replace('}', r#","client_rtt_us":30}"#),
         line("tcp", "192.0.2.3:40000", misleading, "no_sni_match"),
         line("tcp", "192.0.2.4:40000", misleading, "client_fin"),
         line("tcp", "192.0.2.5:40000", "", "rate_limited"),

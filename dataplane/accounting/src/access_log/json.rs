@@ -44,13 +44,14 @@ impl JsonLines {
         let mut fields = Fields(&mut self.text);
         fields.raw("{\"time\":\"").raw(time).raw("\"");
         fields.word(field!("event"), if line.closing.is_some() { "close" } else { "open" });
-        if let Some(id) = line.id {
-            fields.raw(field!("id")).quoted(id);
-        }
         let is_tcp = line.protocol == Protocol::Tcp;
         fields.word(field!("protocol"), if is_tcp { "tcp" } else { "udp" });
         fields.0.extend_from_slice(names);
+        // Installed fail2ban filters expect the fields up to `client` in this order, so new ones come later.
         fields.path(line, server);
+        if let Some(id) = line.id {
+            fields.raw(field!("id")).quoted(id);
+        }
         if let Some(closing) = &line.closing {
             fields.closing(closing);
         }
@@ -231,9 +232,9 @@ mod tests {
         let mut lines = JsonLines::default();
         lines.push(&line, None);
         let expected = concat!(
-            r#"{"time":"2023-11-14T22:13:20.007Z","event":"close","id":"000000000000002a","protocol":"tcp","listener":"shop/edge/pg","route":"shop/postgres","#,
+            r#"{"time":"2023-11-14T22:13:20.007Z","event":"close","protocol":"tcp","listener":"shop/edge/pg","route":"shop/postgres","#,
             r#""client":"[2001:db8::1]:40000","peer":"192.0.2.9:1024","local":"192.0.2.1:5432","source":null,"endpoint":"198.51.100.7:5432","#,
-            r#""tries":3,"connect_errno":111,"sni":"shop.test","alpn":null,"tls_version":"1.3","client_subject":"CN=alice","client_names":["DNS:a.test"],"bytes_to_endpoint":0,"bytes_to_client":0,"duration_ms":12,"#,
+            r#""tries":3,"connect_errno":111,"sni":"shop.test","alpn":null,"tls_version":"1.3","client_subject":"CN=alice","client_names":["DNS:a.test"],"id":"000000000000002a","bytes_to_endpoint":0,"bytes_to_client":0,"duration_ms":12,"#,
             r#""reason":"connect_failed","response_us":900,"client_rtt_us":40,"endpoint_retransmits":2}"#,
             "\n"
         );
