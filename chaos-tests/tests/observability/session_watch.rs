@@ -84,19 +84,25 @@ fn watch_covers_sessions_of_all_nodes() {
         watch.event().expect_err("the watch ends with it");
     }
     // After a relist, the watch covers the remaining nodes.
-    let mut watch = wait::until("a list without the lost node", || {
+    let (mut watch, session) = wait::until("a watch without the lost node", || {
         let list = cluster.api(0).get(SESSIONS).map_err(|error| error.to_string())?;
-        match list.header("warning") {
-            Some(warning) => Err(warning.to_owned()),
-            None => {
-                let version = list.json()["metadata"]["resourceVersion"].as_str().map(str::to_owned);
-                let query = format!("watch=true&resourceVersion={}", version.unwrap_or_default());
-                Watch::open(&cluster.api(0).url(&format!("{SESSIONS}?{query}"))).map_err(|error| error.to_string())
-            }
+        let warning = list.header("warning").unwrap_or_default();
+        assert!(
+            warning.contains("node-3"),
+            "the list does not name the lost node: {warning}"
+        );
+        let version = field(&list.json(), "/metadata/resourceVersion").to_owned();
+        let url = cluster
+            .api(0)
+            .url(&format!("{SESSIONS}?watch=true&resourceVersion={version}"));
+        let mut watch = Watch::open(&url).map_err(|error| error.to_string())?;
+        let session = open(&cluster, 1, port);
+        let event = watch.event().map_err(|error| error.to_string())?;
+        match event["type"].as_str() {
+            Some("ADDED") => Ok((watch, session)),
+            _ => Err(event.to_string()),
         }
     });
-    let session = open(&cluster, 1, port);
-    expect(&mut watch, "ADDED");
     drop(session);
     expect(&mut watch, "DELETED");
 }
