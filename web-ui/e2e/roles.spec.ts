@@ -18,7 +18,7 @@ const INPUTS: Record<string, string> = {
   Interval: "3s",
   "Connections per listener": "500",
   "Address or CIDR to ban": "198.51.100.7",
-  [first]: "2",
+  [`web-1=${first}`]: "2",
 };
 
 let configuration: string;
