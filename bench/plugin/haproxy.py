@@ -23,7 +23,6 @@ class HAProxy(Proxy):
             *(["  maxpipes 64", "  tune.pipesize 1048576"] if self.splice else []),
             f"  nbthread {spec.threads}",
             f"  maxconn {spec.maxconn}",
-            "  master-worker",
             f"  stats socket {spec.work}/ctl.sock mode 600 level admin expose-fd listeners",
             "defaults",
             "  mode tcp",
