@@ -162,6 +162,7 @@ pub(crate) struct Engine {
     retired: Option<i64>,
     /// When new results of probes may next change the routes in mode Auto.
     next_decisions: i64,
+    kept_findings: Option<findings::KeptFindings>,
     metrics: Metrics,
 }
 
@@ -236,6 +237,7 @@ impl Engine {
             last_change: idle::LastChange::default(),
             retired: None,
             next_decisions: 0,
+            kept_findings: None,
             metrics: Metrics::register(),
         }
     }

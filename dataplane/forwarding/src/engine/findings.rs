@@ -18,6 +18,15 @@ use crate::lifetime::SECOND;
 /// How long a shortage is named after the last packet that it cost.
 const SHORTAGE_MEMORY: i64 = 30 * SECOND;
 
+/// With many routes, findings are reused for so many times as long as they took, unless the plan or a mode has changed.
+const REUSE_FACTOR: i64 = 300;
+const LONGEST_REUSE: i64 = 5 * SECOND;
+/// With fewer they are always new.
+const MANY_ROUTES: usize = 256;
+
+/// The last findings, and until when they may be reused.
+pub(super) struct KeptFindings(BTreeMap<Subject, Vec<Finding>>, i64);
+
 /// When each listener last ran out of ports or slots.
 #[derive(Default)]
 pub(super) struct Shortages(BTreeMap<(SocketKey, Cause), i64>);
@@ -42,6 +51,22 @@ pub(super) fn finding(cause: Cause, endpoint: Option<SocketAddr>, detail: Option
 impl Engine {
     /// At most one finding of each cause for a listener and route.
     pub(crate) fn findings(&mut self) -> BTreeMap<Subject, Vec<Finding>> {
+        let began = now();
+        if let Some(KeptFindings(found, until)) = &self.kept_findings
+            && began < *until
+            && !self.is_stale
+        {
+            return found.clone();
+        }
+        let found = self.current_findings();
+        let took = now() - began;
+        let until = began + (REUSE_FACTOR * took).min(LONGEST_REUSE);
+        let has_many = self.inputs.forwardable().nth(MANY_ROUTES).is_some();
+        self.kept_findings = has_many.then(|| KeptFindings(found.clone(), until));
+        found
+    }
+
+    fn current_findings(&mut self) -> BTreeMap<Subject, Vec<Finding>> {
         let mut found: BTreeMap<Subject, Vec<Finding>> = BTreeMap::new();
         let mut add = |subject: Subject, finding: Finding| {
             let known = found.entry(subject).or_default();
