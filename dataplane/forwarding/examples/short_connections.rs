@@ -1,6 +1,6 @@
 //! Prints the CPU time that user space spends on a short forwarded connection, as a Markdown table. Needs root.
 //!
-//! The arguments are the rates to offer, in connections a second. The nodes have the default table, metrics and an access log. The connections
+//! The arguments are the rates to offer, in connections a second. The nodes have metrics and an access log. The connections
 //! are put into the table without packets, and the replication stream is passed by function calls, so it lacks TLS and the network.
 
 #[path = "../src"]
@@ -34,7 +34,7 @@ use std::time::{Duration, Instant};
 use std::{array, env, fs, thread};
 
 use guideway_accounting::{AccessLogConfig, AccessLogSink, AccessLogTarget, Accounting};
-use guideway_forwarding::{Observer, Report};
+use guideway_forwarding::{HostProblem, Observer, Report};
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::ClientSettings;
 use guideway_plan::values::ForwardingMode;
@@ -149,7 +149,7 @@ fn offer(rate: u32, is_nat: bool, owner: &Feed, peer: Option<&Feed>) -> [usize; 
 /// Also returns the time of its reports.
 fn start(
     number: u8,
-    forwarding: ForwardingMode,
+    (forwarding, slots): (ForwardingMode, u32),
     log: &Path,
     lines: &Arc<LineCount>,
 ) -> Result<(Node, Arc<Mutex<Duration>>)> {
@@ -160,24 +160,31 @@ fn start(
     })?;
     let time = Arc::default();
     let observer = Arc::new(TimedAccounting(accounting, Arc::clone(&time)));
-    let node = Node::start_with(number, DEFAULT_TABLE, |_| observer);
+    let node = Node::start_with(number, slots, |_| observer);
     let pool = pool(true, &[1; 64], mode(forwarding));
     node.apply(&plan(socket(true, Protocol::Tcp), pool, ClientSettings::default()));
     Ok((node, time))
 }
 
-fn measure(rate: u32, forwarding: ForwardingMode, has_peer: bool, metrics: &PrometheusHandle) -> Result<()> {
+fn measure(
+    rate: u32,
+    (forwarding, slots): (ForwardingMode, u32),
+    has_peer: bool,
+    metrics: &PrometheusHandle,
+) -> Result<()> {
     let (folder, lines, is_done) = (tempfile::tempdir()?, Arc::default(), AtomicBool::new(false));
-    let (owner, reports) = start(1, forwarding, folder.path(), &lines)?;
+    let (owner, reports) = start(1, (forwarding, slots), folder.path(), &lines)?;
     let peer = has_peer
-        .then(|| start(2, forwarding, folder.path(), &lines))
+        .then(|| start(2, (forwarding, slots), folder.path(), &lines))
         .transpose()?
         .map(|(node, _)| node);
     let (owner_feed, peer_feed) = (Feed::new(&owner)?, peer.as_ref().map(Feed::new).transpose()?);
     peer.iter().for_each(|peer| peer.pull_from(&owner));
+    let mut has_problem = false;
     let ([offered, served, replicated], [workers, merges]) = thread::scope(|scope| {
         let workers = scope.spawn(|| work(&owner, peer.as_ref(), metrics, &is_done));
         let counts = offer(rate, forwarding == ForwardingMode::Nat, &owner_feed, peer_feed.as_ref());
+        has_problem = (owner.forwarder.host_problems()).contains_key(&HostProblem::ConnectionRateHigh);
         let deadline = Instant::now() + LAST_LINES;
         while lines.0.load(Relaxed) < counts[1] && Instant::now() < deadline {
             pause(PULL_INTERVAL);
@@ -199,7 +206,7 @@ fn measure(rate: u32, forwarding: ForwardingMode, has_peer: bool, metrics: &Prom
     let (nodes, served) = (1 + u8::from(has_peer), served as f64 / LOAD.as_secs_f64());
     Ok(writeln!(
         io::stdout(),
-        "| {forwarding:?} | {nodes} | {served:.0} | {refused} | {unlogged} | {sweep:.2} | {reports:.2} | {log:.2} | {workers:.2} | {of_peer:.2} |"
+        "| {forwarding:?} | {nodes} | {slots} | {served:.0} | {refused} | {unlogged} | {has_problem} | {sweep:.2} | {reports:.2} | {log:.2} | {workers:.2} | {of_peer:.2} |"
     )?)
 }
 
@@ -208,15 +215,17 @@ fn main() -> Result<()> {
         0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
     ];
     let metrics = PrometheusBuilder::new().set_buckets(&buckets)?.install_recorder()?;
-    let head = "| mode | nodes | served a second | without a slot | not logged | sweep, µs | reports, µs | log, µs | workers, µs | peer, µs |";
-    writeln!(io::stdout(), "{head}\n|---|{}", "---:|".repeat(9))?;
+    let head = "| mode | nodes | slots | served a second | without a slot | not logged | ConnectionRateHigh | sweep, µs | reports, µs | log, µs | workers, µs | peer, µs |";
+    writeln!(io::stdout(), "{head}\n|---|{}", "---:|".repeat(11))?;
     for rate in env::args().skip(1) {
         let (nat, direct_return) = (ForwardingMode::Nat, ForwardingMode::DirectReturn);
         let rate = rate.parse()?;
-        measure(rate, nat, false, &metrics)?;
-        measure(rate, direct_return, false, &metrics)?;
+        measure(rate, (nat, DEFAULT_TABLE), false, &metrics)?;
+        measure(rate, (direct_return, DEFAULT_TABLE), false, &metrics)?;
         // Two nodes and their feeds share the machine's cores.
-        measure(rate / 3, nat, true, &metrics)?;
+        measure(rate / 3, (nat, DEFAULT_TABLE), true, &metrics)?;
+        // Near the limit of its table, a node must say so before it refuses a client.
+        measure(rate / 3, (nat, DEFAULT_TABLE / 5), false, &metrics)?;
     }
     Ok(())
 }
