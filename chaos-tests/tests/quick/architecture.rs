@@ -205,7 +205,7 @@ const LAYERS: [(&str, &str); 9] = [
     ),
     (
         "model/compiler",
-        "record workers tables view draft flow_quota group share steering affected cache desired pool compile",
+        "record workers tables view draft flow_quota group rounding share steering affected cache desired pool compile",
     ),
     (
         "model/state",
