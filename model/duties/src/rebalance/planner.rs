@@ -35,6 +35,9 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a balanced route waits for the last few reconnects.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 
+/// After the loss of a node, busy clients wait to retransmit and idle ones answer probes. For this long their idle times do not tell them apart.
+const RECOVERY_TIME: Duration = Duration::from_secs(10);
+
 /// A tenth of a route's connections may be reconnecting at a time, or this many in a small route.
 const MIN_RECONNECTING: u64 = 5;
 
@@ -55,6 +58,8 @@ pub struct Planner {
     fewest_reconnecting: u64,
     /// Since when the Rebalance has been waiting for nodes.
     blocked_since: Option<Instant>,
+    /// The time of the last loss of a node, and when this planner saw it.
+    last_loss: Option<(UnixMillis, Instant)>,
 }
 
 /// The result of a round.
@@ -68,7 +73,6 @@ pub struct Step {
 
 /// The inputs of a round.
 struct Round<'a> {
-    has_lost_node: bool,
     rebalance: &'a Rebalance,
     pool: &'a RebalancedPool,
     counts: &'a BTreeMap<NodeId, NodeCount>,
@@ -96,6 +100,7 @@ impl Planner {
             last_progress: now,
             fewest_reconnecting: u64::MAX,
             blocked_since: None,
+            last_loss: None,
         }
     }
 
@@ -113,6 +118,11 @@ impl Planner {
         };
         self.errors += self.monitor.observe(counts);
         (step.status.closed, step.status.errors) = (self.closed, self.errors);
+        if let Some(time) = last_loss(state, rebalance)
+            && self.last_loss.is_none_or(|(known, _)| known != time)
+        {
+            self.last_loss = Some((time, now));
+        }
         let silent = state
             .serving_nodes()
             .filter(|(node, record)| record.live && !counts.contains_key(node));
@@ -129,7 +139,6 @@ impl Planner {
             }
             Some(pool) => {
                 let round = Round {
-                    has_lost_node: has_lost_node(state, rebalance),
                     rebalance,
                     pool: &pool,
                     counts,
@@ -207,7 +216,10 @@ impl Planner {
     fn close(&mut self, round: &Round<'_>, shares: &[Share], step: &mut Step) -> Verdict {
         let status = &mut step.status;
         // The reconnects from a lost node are steered too, and may all have to move again.
-        let displaced = shares.iter().map(|share| share.after).filter(|_| round.has_lost_node);
+        let displaced = shares
+            .iter()
+            .map(|share| share.after)
+            .filter(|_| self.last_loss.is_some());
         let budget = (2 * status.minimum + SPARE_CLOSES + displaced.sum::<u64>()).saturating_sub(self.closed);
         if budget == 0 && status.remaining > 0 {
             return Verdict::NotConverging;
@@ -221,6 +233,10 @@ impl Planner {
         if batch == 0 {
             self.blocked_since = None;
             return Verdict::Reconnecting;
+        }
+        if self.last_loss.is_some_and(|(_, seen)| round.now < seen + RECOVERY_TIME) {
+            self.blocked_since = None;
+            return Verdict::Recovering;
         }
         let verdict = self.wait_for_nodes(Verdict::Closing, round.now);
         if verdict == Verdict::Closing {
@@ -349,18 +365,17 @@ impl Round<'_> {
     }
 }
 
-/// Whether a node was lost or restarted since the Rebalance began.
-fn has_lost_node(state: &State, rebalance: &Rebalance) -> bool {
-    let Some(start) = rebalance.status.started_at.map(UnixMillis::from) else {
-        return false;
-    };
+/// When a node was last lost or restarted, if that was since the Rebalance began.
+fn last_loss(state: &State, rebalance: &Rebalance) -> Option<UnixMillis> {
+    let start = UnixMillis::from(rebalance.status.started_at?);
     let mut recent = state.events().rev().take_while(|event| event.time > start);
-    recent.any(|event| {
+    let loss = recent.find(|event| {
         matches!(
             event.what,
             Happening::NodeLost { .. } | Happening::NodeLive { started: true, .. }
         )
-    })
+    });
+    loss.map(|event| event.time)
 }
 
 /// Sets the steering weights, unless the stored ones are close enough.

@@ -10,6 +10,8 @@ pub(super) enum Verdict {
     Steering,
     Closing,
     Reconnecting,
+    /// A node was just lost.
+    Recovering,
     Balanced,
     Affinity,
     /// The errors of the last rounds.
@@ -46,7 +48,7 @@ impl Verdict {
             Verdict::Unresponsive(_) => (Running, "NodeUnresponsive"),
             Verdict::Steering => (Running, "Steering"),
             Verdict::Closing => (Running, "Closing"),
-            Verdict::Reconnecting => (Running, "Reconnecting"),
+            Verdict::Reconnecting | Verdict::Recovering => (Running, "Reconnecting"),
             Verdict::Balanced => (Balanced, "Balanced"),
             Verdict::Affinity => (Stopped, "Affinity"),
             Verdict::ErrorsRose(_) | Verdict::ClosedByEndpoints(_) => (Stopped, "ErrorsRose"),
@@ -67,6 +69,7 @@ impl Verdict {
         match self {
             Verdict::SlowStart => "waiting for the slow start of an endpoint to end".to_owned(),
             Verdict::Unresponsive(nodes) => format!("waiting for the connection counts of {nodes}"),
+            Verdict::Recovering => "waiting for the connections of a lost node to resume".to_owned(),
             Verdict::Steering => format!(
                 "steering new connections to the endpoints that lack them; {remaining} connections to close, at most {} a second",
                 rebalance.spec.pace.sessions_per_second
