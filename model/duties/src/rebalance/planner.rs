@@ -35,7 +35,8 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a balanced route waits for the last few reconnects.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 
-/// After the loss of a node, busy clients wait to retransmit and idle ones answer probes. For this long their idle times do not tell them apart.
+/// After the loss of a node, busy clients wait to retransmit and idle ones answer probes. For this long their idle times do not tell them apart,
+/// and two nodes may count one connection.
 const RECOVERY_TIME: Duration = Duration::from_secs(10);
 
 /// A tenth of a route's connections may be reconnecting at a time, or this many in a small route.
@@ -137,6 +138,11 @@ impl Planner {
                 let verdict = self.risen_errors(rebalance, &step.status);
                 verdict.unwrap_or_else(|| self.wait_for_nodes(Verdict::Unresponsive(silent.join(", ")), now))
             }
+            Some(_) if self.last_loss.is_some_and(|(_, seen)| now < seen + RECOVERY_TIME) => {
+                self.blocked_since = None;
+                self.record_progress(u64::MAX, now);
+                (self.risen_errors(rebalance, &step.status)).unwrap_or(Verdict::Recovering)
+            }
             Some(pool) => {
                 let round = Round {
                     rebalance,
@@ -233,10 +239,6 @@ impl Planner {
         if batch == 0 {
             self.blocked_since = None;
             return Verdict::Reconnecting;
-        }
-        if self.last_loss.is_some_and(|(_, seen)| round.now < seen + RECOVERY_TIME) {
-            self.blocked_since = None;
-            return Verdict::Recovering;
         }
         let verdict = self.wait_for_nodes(Verdict::Closing, round.now);
         if verdict == Verdict::Closing {
