@@ -162,5 +162,8 @@ pub const FILTERED_PROBES: u32 = 12;
 /// From this level on, thousands of light endpoints together get their share of a table.
 pub const EXACT_SHARES: u32 = 12;
 
+/// From this level on, a hook's epoch keeps rising when its address is released and used again.
+pub const RISING_HOOK_EPOCHS: u32 = 12;
+
 /// From this level on, the condition of a Drain counts one session in the singular.
 pub const SINGULAR_SESSION: u32 = 12;

@@ -99,6 +99,8 @@ pub struct State {
     cluster_keys: Option<crate::cluster_keys::ClusterKeys>,
     /// Gateways and Services that get a floating address without asking for one.
     auto_assigned: OrdSet<ObjectKey>,
+    /// The highest epoch of a released address with a hook. New addresses continue from it, since the provider may remember it.
+    released_hook_epoch: u32,
     /// Listeners that wait for a port or hostname that another Gateway serves.
     held_back: OrdSet<HeldBack>,
     /// Earlier versions of Secrets and ConfigMaps that stay in force because the current ones are unusable.

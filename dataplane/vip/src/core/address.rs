@@ -493,7 +493,9 @@ impl Address {
             owns: false,
         });
         if !has_quorum || self.has_majority(context, |record| record.supports == claim) {
-            let reason = if self.epoch == 0 {
+            // An address with a hook may start from the epoch of an earlier use.
+            let knows_no_owner = self.last_owner.is_none() && self.assignment.owner.is_none();
+            let reason = if knows_no_owner && self.epoch == self.assignment.epoch {
                 MoveReason::Assigned
             } else {
                 MoveReason::OwnerLost

@@ -90,6 +90,39 @@ fn many_addresses_are_not_delayed() {
 }
 
 #[test]
+fn first_owner_continues_from_the_assigned_epoch_and_reports_no_failover() {
+    let mut nodes = [1, 2, 3].map(|node| start(node, 0));
+    for node in &mut nodes {
+        node.set_addresses([(
+            Assignment {
+                epoch: 7,
+                ..assignment(0)
+            },
+            true,
+        )]);
+        node.set_installed(|_| true);
+    }
+    let (mut now, mut roles) = (Duration::ZERO, [None; 3]);
+    for (running, owner, epoch, reason) in [(0..3, 0, 8, MoveReason::Assigned), (1..3, 1, 9, MoveReason::OwnerLost)] {
+        for node in running.cycle().take(900) {
+            now += TICK / 3;
+            if let Some(heartbeat) = nodes[node].step(now).heartbeat {
+                roles[node] = heartbeat.records.first().map(|record| record.role);
+                nodes.iter_mut().for_each(|peer| peer.receive(&heartbeat, now));
+            }
+        }
+        assert_eq!(
+            roles[owner],
+            Some(Role::Owner {
+                epoch,
+                reason,
+                handover: None
+            })
+        );
+    }
+}
+
+#[test]
 fn planned_move_waits_for_its_target() {
     let mut nodes = [1, 2, 3].map(|node| start(node, 1));
     let placed = |move_to: Option<u64>| Assignment {

@@ -12,6 +12,7 @@ mod shift;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use guideway_plan::member::NodeRecord;
@@ -106,6 +107,8 @@ struct Header {
     unconfirmed: usize,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     orphaned_leases: BTreeMap<String, OrphanedLeases>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    released_hook_epoch: Option<NonZeroU32>,
     phases: phases::Counts,
     health: health::HealthHeader,
 }
@@ -155,6 +158,7 @@ impl State {
             revisions: revisions.len(),
             unconfirmed: unconfirmed_records(self).len(),
             orphaned_leases: self.orphaned_leases.clone().into_iter().collect(),
+            released_hook_epoch: NonZeroU32::new(self.released_hook_epoch),
             phases: phases::counts(self),
             health: health::header(self),
         };
@@ -375,6 +379,7 @@ impl Reader {
         state.next_node = header.next_node;
         state.sealing_key = header.sealing_key;
         state.orphaned_leases = header.orphaned_leases.into_iter().collect();
+        state.released_hook_epoch = header.released_hook_epoch.map_or(0, NonZeroU32::get);
         state.cluster_keys = header.cluster_keys.map(|keys| *keys);
         state.cluster = match (header.cluster, header.seed) {
             (Some(uid), Some(seed)) => Some(Cluster { uid, seed }),

@@ -11,7 +11,7 @@ use guideway_resources::level;
 use guideway_resources::meta::Uid;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
-use guideway_resources::resource::{AddressUser, Drained, FloatingAddress, GatewayAddress, PoolPurpose};
+use guideway_resources::resource::{AddressUser, Announce, Drained, FloatingAddress, GatewayAddress, PoolPurpose};
 use guideway_status::index::Precedence;
 use guideway_status::requests::Request;
 
@@ -192,6 +192,9 @@ impl State {
         if is_new {
             let mut floating = FloatingAddress::default();
             floating.metadata.name = address.to_string();
+            if (self.address_pool_of(address)).is_some_and(|pool| pool.spec.announce == Announce::Hook) {
+                floating.status.epoch = self.released_hook_epoch;
+            }
             let uid = Uid(format!("address-{address}-{}", self.revision));
             self.insert_new(batch, Object::FloatingAddress(Arc::new(floating)), uid);
             self.index.allocations.all.insert(address);
@@ -218,6 +221,9 @@ impl State {
             events.locality.insert(address);
         }
         if users.is_empty() {
+            if self.level >= level::RISING_HOOK_EPOCHS && floating.status.announce == Announce::Hook {
+                self.released_hook_epoch = self.released_hook_epoch.max(floating.status.epoch);
+            }
             self.remove(batch, &address_key(address));
             self.index.allocations.all.remove(&address);
             self.forget_address_reports(address);

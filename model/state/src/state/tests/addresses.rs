@@ -12,7 +12,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use serde_json::{Value, json};
 
-use super::oracle::check_derived;
+use super::oracle::{check_derived, restored};
 use crate::command::Command;
 use crate::fixture::{World, condition, deletion, gateway, key, namespace, refused, replacement, service, tcp};
 use crate::state::State;
@@ -288,6 +288,24 @@ fn placement_orders_nodes_and_moves_once() {
     spec["placement"] = json!({"preferredNodes": ["b", "typo"]});
     let refusal = refused(world.apply(replacement(pool("p", spec)))).to_string();
     assert!(refusal.contains("preferredNodes[1]"), "{refusal}");
+}
+
+#[test]
+fn hook_epoch_keeps_rising_when_the_address_is_used_again() {
+    let hooked = json!({"addresses": ["203.0.113.1"], "announce": "Hook", "hook": "provider"});
+    let mut world = World::new();
+    world.create(pool("p", hooked.clone()));
+    world.create(gateway_at("first", json!([])));
+    world.apply(seen_owner(1, "203.0.113.1", Some((1, 7))));
+    world.delete(Kind::Gateway, "default", "first");
+    world.delete(Kind::IpAddressPool, "", "p");
+    assert_eq!(world.state.address_assignments(), []);
+
+    world.state = restored(&world.state);
+    world.create(pool("again", hooked));
+    world.create(gateway_at("second", json!([])));
+    let assignment = world.state.address_assignments().remove(0);
+    assert_eq!((assignment.owner, assignment.epoch), (None, 7));
 }
 
 #[test]
