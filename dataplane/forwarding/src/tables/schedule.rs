@@ -3,8 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// Weights that need a longer cycle are scaled down, and rounded up so that every endpoint keeps a turn.
+/// Weights that need a longer cycle are scaled down.
 const MAX_TURNS: u128 = 65_536;
+
+/// Rounding up may give the endpoints of one weight so many extra turns together, or a hundredth of their share.
+const TOLERATED_TURNS: u128 = 16;
 
 /// The endpoints of one weight. They are selected one after another, so only the next of them competes.
 struct Class {
@@ -17,11 +20,9 @@ struct Class {
 
 /// Takes endpoints with positive weights.
 pub(super) fn round_robin(weights: &[(u16, u64)]) -> Vec<u16> {
-    let values = || weights.iter().map(|(_, weight)| u128::from(*weight));
-    let divisor = values().fold(0, gcd).max(values().sum::<u128>().div_ceil(MAX_TURNS));
     let (mut by_weight, mut total) = (BTreeMap::<i64, Vec<usize>>::new(), 0);
-    for (position, weight) in values().enumerate() {
-        let weight = i64::try_from(weight.div_ceil(divisor)).unwrap_or(1);
+    for (position, weight) in turns_per_cycle(weights).filter(|(_, turns)| *turns > 0) {
+        let weight = i64::try_from(weight).unwrap_or(1);
         by_weight.entry(weight).or_default().push(position);
         total += weight;
     }
@@ -47,6 +48,27 @@ pub(super) fn round_robin(weights: &[(u16, u64)]) -> Vec<u16> {
     turns.collect()
 }
 
+/// The turns of each position in the list. They are rounded up so that every endpoint keeps one, unless that would add up over many
+/// endpoints of one weight. Those get their share together.
+fn turns_per_cycle(weights: &[(u16, u64)]) -> impl Iterator<Item = (usize, u128)> {
+    let values = || weights.iter().map(|(_, weight)| u128::from(*weight));
+    let divisor = values().fold(0, gcd).max(values().sum::<u128>().div_ceil(MAX_TURNS));
+    let mut counts = BTreeMap::<u128, u128>::new();
+    values().for_each(|weight| *counts.entry(weight).or_default() += 1);
+    let mut seen = BTreeMap::<u128, u128>::new();
+    let turns = values().map(move |weight| {
+        let (count, rank) = (counts[&weight], seen.entry(weight).or_default());
+        *rank += 1;
+        let (rounded, exact) = (weight.div_ceil(divisor), (weight * count).div_ceil(divisor));
+        if rounded * count - exact <= TOLERATED_TURNS.max(exact / 100) {
+            rounded
+        } else {
+            exact / count + u128::from(*rank <= exact % count)
+        }
+    });
+    turns.enumerate()
+}
+
 fn gcd(a: u128, b: u128) -> u128 {
     if b == 0 { a } else { gcd(b, a % b) }
 }
@@ -59,6 +81,17 @@ mod tests {
     fn endpoints_are_interleaved_by_weight() {
         assert_eq!(round_robin(&[(0, 50), (1, 10), (2, 10)]), [0, 0, 1, 0, 2, 0, 0]);
         assert!(round_robin(&[]).is_empty());
+    }
+
+    #[test]
+    fn thousands_of_light_endpoints_get_their_share_together() {
+        // 1 % in less than a turn each, and 10.7 % in 1.4 turns each beside 11.7 turns each.
+        for (light, heavy, count, per_mille) in [(1, 49_500, 10, 10), (14, 117, 5000, 106)] {
+            let weight = |endpoint| (endpoint, if endpoint < 5000 { light } else { heavy });
+            let turns = round_robin(&(0..5000 + count).map(weight).collect::<Vec<_>>());
+            let of_light = turns.iter().filter(|endpoint| **endpoint < 5000).count();
+            assert_eq!(1000 * of_light / turns.len(), per_mille);
+        }
     }
 
     #[test]
