@@ -27,7 +27,6 @@ const UDP_IDLE: Duration = Duration::from_secs(60);
 pub struct DesiredPool {
     refs: Vec<DesiredShare>,
     steering: Steering,
-    /// Whether the weights are [corrected](rounding::correct) for the table. Other algorithms than Maglev follow them exactly.
     corrects_rounding: bool,
     /// Endpoints that may have sessions without being in a table, ascending: draining and standby ones.
     pub draining: Arc<[SocketAddr]>,
@@ -363,7 +362,7 @@ pub fn desired_pool(state: &dyn CompilerView, route: &AnyRoute<'_>, originates_t
     DesiredPool {
         refs: refs.collect(),
         steering,
-        corrects_rounding: state.level() >= level::EXACT_SHARES && algorithm(state, route) == Algorithm::Maglev,
+        corrects_rounding: corrects_rounding(state, route),
         draining: draining.into_iter().collect(),
         idle_ms: u64::try_from(idle).unwrap_or(u64::MAX),
         has_quorum,
@@ -380,6 +379,11 @@ pub(crate) fn algorithm(state: &dyn CompilerView, route: &AnyRoute<'_>) -> Algor
         Some(policy) => policy.spec.algorithm(),
         None => Algorithm::Maglev,
     }
+}
+
+/// Whether the weights are [corrected](rounding::correct) for a route's tables. Other algorithms than Maglev follow them exactly.
+pub(crate) fn corrects_rounding(state: &dyn CompilerView, route: &AnyRoute<'_>) -> bool {
+    state.level() >= level::EXACT_SHARES && algorithm(state, route) == Algorithm::Maglev
 }
 
 pub(crate) fn is_per_datagram(route: &AnyRoute<'_>, policy: &BackendTrafficPolicySpec) -> bool {

@@ -13,9 +13,10 @@ use guideway_resources::settings::{Affinity, AffinityKind, Algorithm};
 use guideway_status::backend_traffic;
 
 use crate::cache::CompiledPool;
-use crate::desired::{affinity, algorithm, is_per_datagram};
+use crate::desired::{affinity, algorithm, corrects_rounding, is_per_datagram};
 use crate::group::{by_server, group_of};
 use crate::record::{PoolRecord, WeightedList, names};
+use crate::rounding;
 use crate::share::{Share, kept_endpoints, shares};
 use crate::tables::SharedTables;
 use crate::view::CompilerView;
@@ -72,7 +73,7 @@ impl PoolBuilder<'_> {
             }
         }
         let balancing = self.balancing(route, record, &mut entries);
-        let standby = self.standby(is_grouped, &mut entries).map(Box::new);
+        let standby = self.standby(route, is_grouped, &mut entries).map(Box::new);
         let mut pool = Pool::new(id, table, entries.list);
         pool.number = record.number;
         // Per-datagram balancing overrides a Service's `sessionAffinity`.
@@ -148,7 +149,7 @@ impl PoolBuilder<'_> {
 
     /// The standby endpoints. Their table is the one that the pool gets when all primary endpoints are DOWN, so a client reaches the
     /// same one before and after the verdict.
-    fn standby(&self, is_grouped: bool, entries: &mut Entries<'_>) -> Option<Standby> {
+    fn standby(&self, route: &AnyRoute<'_>, is_grouped: bool, entries: &mut Entries<'_>) -> Option<Standby> {
         if entries.standby.is_empty() {
             return None;
         }
@@ -158,8 +159,11 @@ impl PoolBuilder<'_> {
             .iter()
             .map(|share| (share.weight, share.standby.replacements(is_up)));
         let refs: Vec<(u64, Vec<(Target, u64)>)> = refs.filter(|(_, targets)| !targets.is_empty()).collect();
-        let list: WeightedList = flatten(&refs).into();
-        let (table, mut indices) = self.table(&list, is_grouped, entries)?;
+        let mut list = flatten(&refs);
+        if corrects_rounding(self.state, route) {
+            rounding::correct(&mut list);
+        }
+        let (table, mut indices) = self.table(&list.into(), is_grouped, entries)?;
         let mut failback = BTreeMap::new();
         for share in shares {
             for address in share.standby.addresses() {

@@ -113,6 +113,23 @@ fn standby_endpoints_take_over_in_order() {
 }
 
 #[test]
+fn light_standby_endpoints_are_chosen_alike_before_and_after_the_verdict() {
+    let mut json = with_standby(json!({}));
+    let light = (1..=200).map(|last| json!({"ip": format!("10.0.1.{last}"), "port": 80, "backup": true, "weight": 1}));
+    json["spec"]["endpoints"][1]["weight"] = json!(1_000_000);
+    json["spec"]["endpoints"].as_array_mut().expect("a list").extend(light);
+    let mut world = world_with(json);
+    let before = pool_at(&compile_small(&world.state, None), 53);
+    vote(&mut world, 1, false);
+    let after = pool_at(&compile_small(&world.state, None), 53);
+    let standby = &before.standby.as_ref().expect("standby endpoints").table;
+    assert_eq!(
+        (standby.targets(), standby.rows()),
+        (after.table.targets(), after.table.rows())
+    );
+}
+
+#[test]
 fn quorum_elects_one_endpoint() {
     use EndpointPhase::{Down, Draining, Ready};
     let mut main = with_standby(json!({}));
