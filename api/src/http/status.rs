@@ -338,7 +338,7 @@ impl Status {
     pub(crate) fn for_lack_of_role(mut self) -> Status {
         self.0.details.causes.push(StatusCause {
             reason: "RoleMissing",
-            message: "no role of the user grants this".to_owned(),
+            message: self.0.message.clone(),
             field: String::new(),
         });
         self

@@ -76,7 +76,7 @@ async fn denial_names_user_verb_and_namespace() {
     let (_server, _root, jane) = tenant().await;
     let status = jane.get("/api/v1/namespaces/bank/secrets/there").await.expect(403);
     assert_eq!(status["reason"], "Forbidden");
-    let cause = json!({"reason": "RoleMissing", "message": "no role of the user grants this"});
+    let cause = json!({"reason": "RoleMissing", "message": status["message"]});
     assert_eq!(
         status["details"],
         json!({"name": "there", "kind": "secrets", "causes": [cause]})

@@ -157,13 +157,7 @@ async fn delete_together(
         };
         let located = error.causes().first().and_then(|cause| {
             let (index, _) = cause.field.strip_prefix("spec.deletions[")?.split_once(']')?;
-            // The cause of a missing role names neither the object nor the user.
-            let message = error.message();
-            let reason = message.strip_prefix(&format!("spec.deletions[{index}]: "));
-            Some((
-                index.parse::<usize>().ok()?,
-                reason.unwrap_or(&cause.message).to_owned(),
-            ))
+            Some((index.parse::<usize>().ok()?, cause.message.clone()))
         });
         match located {
             Some((index, reason)) if index < targets.len() => {
