@@ -14,11 +14,14 @@ use guideway_maglev::{Seed, hash};
 use guideway_resources::resource::{RebalancePhase, RebalanceStatus};
 
 use self::clients::Clients;
-use self::cluster::Cluster;
+use self::cluster::{Cluster, DETECTION_MS};
 use crate::action::NODES;
 
 const TICK_MS: u64 = 100;
 const ROUND_MS: u64 = 1000;
+
+/// How long after the loss of a node is detected the clients' idle times mean nothing.
+const RECOVERY_MS: u64 = 10_000;
 
 /// Far longer than any drawn Rebalance needs.
 const DEADLINE_MS: u64 = 900_000;
@@ -58,6 +61,8 @@ pub enum Violation {
     TooFast(u64),
     /// A connection was closed while a much idler one to its endpoint stayed.
     NotIdlest,
+    /// A connection was closed while those of a lost node were resuming.
+    ClosedDuringRecovery,
     /// More than 1.2 times the minimum was closed; has both numbers.
     TooManyCloses(u64, u64),
     /// The status reports fewer closes than there were.
@@ -127,7 +132,13 @@ pub fn run(seed: u64, obstacle: Option<Obstacle>, control: Option<Control>) -> R
         run.cluster.advance(now);
         run.clients.reconnect(&run.cluster, now, &mut run.draws);
         if now.is_multiple_of(ROUND_MS) {
+            let closed = run.clients.closed();
             run.round(now)?;
+            let is_recovering =
+                node_lost_at.is_some_and(|lost| (lost..lost + DETECTION_MS + RECOVERY_MS).contains(&now));
+            if is_recovering && run.clients.closed() > closed {
+                return Err(Violation::ClosedDuringRecovery);
+            }
         }
         if run.cluster.rebalance().is_finished() {
             return run.finish(&weights, connections, loses_node, now);

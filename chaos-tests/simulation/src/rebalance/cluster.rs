@@ -17,7 +17,7 @@ use crate::action::NODES;
 use crate::manifests;
 
 /// How long the leader takes to mark a lost node as down.
-const DETECTION_MS: u64 = 1500;
+pub(super) const DETECTION_MS: u64 = 1500;
 
 const INCARNATION: Incarnation = Incarnation(1);
 
