@@ -86,11 +86,11 @@ mod tests {
     #[test]
     fn thousands_of_light_endpoints_get_their_share_together() {
         // 1 % in less than a turn each, and 10.7 % in 1.4 turns each beside 11.7 turns each.
-        for (light, heavy, count, per_mille) in [(1, 49_500, 10, 10), (14, 117, 5000, 106)] {
+        for (light, heavy, count, per_mille) in [(1, 49_500, 10, 10), (14, 117, 5000, 107)] {
             let weight = |endpoint| (endpoint, if endpoint < 5000 { light } else { heavy });
             let turns = round_robin(&(0..5000 + count).map(weight).collect::<Vec<_>>());
             let of_light = turns.iter().filter(|endpoint| **endpoint < 5000).count();
-            assert_eq!(1000 * of_light / turns.len(), per_mille);
+            assert_eq!((1000 * of_light + turns.len() / 2) / turns.len(), per_mille);
         }
     }
 
