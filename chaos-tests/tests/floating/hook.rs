@@ -161,6 +161,7 @@ fn hooks_that_fail_or_answer_late() {
     ))
     .run(failing_hook_is_reported_and_retried)
     .run(late_request_of_a_previous_owner_is_undone)
+    .run(epoch_keeps_rising_when_the_address_is_used_again)
     .finish();
 }
 
@@ -230,6 +231,23 @@ fn late_request_of_a_previous_owner_is_undone(scene: &mut Scene) {
     provider.set(&[second], Behaviour::Works);
     isolated_owner_makes_no_calls(scene, third);
     drain_waits_for_the_provider(scene);
+}
+
+fn epoch_keeps_rising_when_the_address_is_used_again(scene: &mut Scene) {
+    let (servers, _) = serve(scene);
+    let (lab, address) = (&scene.lab, scene.addresses[0]);
+    let before = lab.settled(address).1["epoch"].as_u64().expect("an epoch");
+    lab.api(1).delete(&manifest::gateway_with("main", json!([])));
+    for node in NODES {
+        wait::until("the address is released", || {
+            let listed = lab.must(node, "ip address");
+            (!listed.contains(&address.to_string())).then_some(()).ok_or(listed)
+        });
+    }
+    servers.expose(lab, "main", json!([{"value": address}]));
+    let (_, status) = lab.settled(address);
+    assert!(status["epoch"].as_u64() > Some(before), "{before}, then {status}");
+    assert_eq!(status["lastMove"]["reason"], "Assigned", "{status}");
 }
 
 /// The owner loses its peers, and can still reach the provider.

@@ -192,9 +192,6 @@ impl State {
         if is_new {
             let mut floating = FloatingAddress::default();
             floating.metadata.name = address.to_string();
-            if (self.address_pool_of(address)).is_some_and(|pool| pool.spec.announce == Announce::Hook) {
-                floating.status.epoch = self.released_hook_epoch;
-            }
             let uid = Uid(format!("address-{address}-{}", self.revision));
             self.insert_new(batch, Object::FloatingAddress(Arc::new(floating)), uid);
             self.index.allocations.all.insert(address);
@@ -202,6 +199,9 @@ impl State {
         let Some(mut floating) = self.floating_address(address).cloned() else {
             return;
         };
+        if is_new && (self.address_pool_of(address)).is_some_and(|pool| pool.spec.announce == Announce::Hook) {
+            Arc::make_mut(&mut floating).status.epoch = self.released_hook_epoch;
+        }
         let users = &mut Arc::make_mut(&mut floating).status.users;
         if self.index.allocations.of_user.contains(&(user.clone(), address)) {
             users.retain(|other| other.name != user.name || other.key() != *user);
