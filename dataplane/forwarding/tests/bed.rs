@@ -375,6 +375,17 @@ impl Node {
         })
     }
 
+    /// Waits for the record of a flow, and returns it as node 2 would receive it. Probes go to the same port, with the sequence number 0.
+    pub(crate) fn sent_record(&self) -> Vec<u8> {
+        const SEQUENCE: std::ops::Range<usize> = 50..58;
+        let peer = SocketAddr::new(host(true, 2), 7446);
+        let mut record =
+            self.sent(|frame| frames::ends(frame).is_some_and(|(_, to)| to == peer) && frame[SEQUENCE] != [0; 8]);
+        // Test runs use the loopback interface, whose MAC address is zero.
+        record[..6].fill(0);
+        record
+    }
+
     pub(crate) fn wait_for(&self, event: Event) {
         until(&format!("{event:?}"), || {
             self.events.0.lock().expect("no panic").contains(&event).then_some(())

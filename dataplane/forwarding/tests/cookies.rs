@@ -365,9 +365,7 @@ fn offsets_reach_the_peer_by_record_and_by_stream() {
         peer.pull_from(&node);
         node.pull_from(&peer);
         let deliver_record = || {
-            let mut record = node.sent(|frame| ends(frame).is_some_and(|(_, to)| to == (host(true, 2), 7446).into()));
-            record[..6].fill(0);
-            peer.run(&record);
+            peer.run(&node.sent_record());
         };
         let (_, ack) = get_cookie(&node, true);
         let syn = ack.through(&node);

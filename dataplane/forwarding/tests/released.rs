@@ -243,10 +243,7 @@ impl Case {
         let (handover, table) = first.forwarder.export().expect("an export");
 
         self.open(&first);
-        let peer = SocketAddr::new(host(true, 2), 7446);
-        let mut record = first.sent(|frame| ends(frame).is_some_and(|(_, to)| to == peer));
-        // Test runs use the loopback interface, whose MAC address is zero.
-        record[..6].fill(0);
+        let record = first.sent_record();
         until("a sweep", || (first.forwarder.session_count() == 1).then_some(()));
         let table = Map::Array(MapData::from_fd(table.expect("a flow table")).expect("a BPF map"));
         let table: Array<MapData, [u8; SLOT_BYTES]> = table.try_into().expect("the released slot size");

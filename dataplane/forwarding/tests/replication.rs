@@ -16,7 +16,7 @@ use guideway_plan::values::ForwardingMode;
 
 use crate::bed::frames::{IN, OUT, ends, syn, tcp, udp};
 use crate::bed::{
-    DROP, Node, REDIRECT, active_active, client, cluster, exchange, host, mode, plan, pool, socket, until, vip,
+    DROP, Node, REDIRECT, active_active, client, cluster, exchange, mode, plan, pool, socket, until, vip,
 };
 use crate::dirty_slots::first_slot_flags;
 use crate::packets::connect;
@@ -42,9 +42,7 @@ pub(crate) fn pair(is_ipv4: bool, protocol: Protocol) -> [Node; 2] {
 fn open([first, second]: &[Node; 2], frame: &[u8]) -> ((SocketAddr, SocketAddr), Vec<u8>) {
     first.pull_from(second);
     let path = ends(&first.forward(frame)).expect("TCP or UDP");
-    let mut record = first.sent(|frame| ends(frame).is_some_and(|(_, to)| to == SocketAddr::new(host(true, 2), 7446)));
-    record[..6].fill(0);
-    (path, record)
+    (path, first.sent_record())
 }
 
 /// An idle node delays its response to a request that is up to date. The first response has its record key, even if it has no flow.
