@@ -9,7 +9,7 @@ use super::{AddressFacts, Condition, Fault, Findings};
 const CONFIRMATION: Duration = Duration::from_millis(1_200);
 /// The same for a leader, whose return nodes notice up to a second apart.
 const LEADER_CONFIRMATION: Duration = Duration::from_secs(2);
-/// How long the links must be free of faults before the node competes for the address again.
+/// How long the links must be free of faults, or no peer be known as better, before the node competes for the address again.
 const HOLD_DOWN: Duration = Duration::from_millis(4_500);
 
 /// The peers that could serve the address.
@@ -53,6 +53,8 @@ struct Handicap {
     since: Instant,
     /// Stays set while the fault is merely doubtful again, so that the address does not flap.
     is_confirmed: bool,
+    /// Since when no peer is known or assumed to be better.
+    unsupported_since: Option<Instant>,
 }
 
 impl Decision {
@@ -82,13 +84,19 @@ impl Decision {
             let lacks = |rival: &&&Rival<'_>| !rival.faults.contains(fault);
             let better = Vec::from_iter(no_worse.iter().filter(lacks));
             let is_proven = !better.is_empty() || rivals.lacked.contains(fault);
-            if !is_proven && (fault.is_of_consensus() || !yields_unasked) {
-                continue;
-            }
             let mut handicap = before.get(fault).copied().unwrap_or(Handicap {
                 since: now,
                 is_confirmed: false,
+                unsupported_since: None,
             });
+            if is_proven || (yields_unasked && !fault.is_of_consensus()) {
+                handicap.unsupported_since = None;
+            } else {
+                let since = *handicap.unsupported_since.get_or_insert(now);
+                if !(handicap.is_confirmed && outlasts_doubt(fault, own, rivals) && now < since + HOLD_DOWN) {
+                    continue;
+                }
+            }
             let wait = if *fault == Fault::NoLeader {
                 LEADER_CONFIRMATION
             } else {
@@ -124,4 +132,11 @@ impl Decision {
             self.findings.clone_from(findings);
         }
     }
+}
+
+/// A late offer or a peer's passing doubt must not bring an address back to a broken link. Waiting is safe for an address with an owner,
+/// which the node still takes if it hears no standby.
+fn outlasts_doubt(fault: &Fault, own: &AddressFacts, rivals: &Rivals<'_>) -> bool {
+    let is_shared = !rivals.offers.is_empty() && rivals.offers.iter().all(|rival| rival.faults.contains(fault));
+    own.has_owner && !fault.is_of_consensus() && !is_shared
 }

@@ -109,6 +109,25 @@ fn moves_are_damped_in_both_directions() {
 }
 
 #[test]
+fn own_stall_does_not_bring_the_address_back_to_a_broken_link() {
+    let mut bed = Bed::new();
+    bed.lose("a", "");
+    assert_eq!(bed.yields(1_500), Some(false));
+    // The peer's offer expires meanwhile.
+    bed.now += Duration::from_secs(10);
+    assert_eq!([100, 100].map(|millis| bed.yields(millis)), [Some(false); 2]);
+}
+
+#[test]
+fn peer_must_be_in_doubt_for_long_before_the_address_returns() {
+    let mut bed = Bed::new();
+    bed.lose("a", "");
+    assert_eq!(bed.yields(1_500), Some(false));
+    bed.offer.insert(ADDRESS, [Fault::NoLeader].into());
+    assert_eq!((bed.yields(4_000), bed.yields(1_500)), (Some(false), None));
+}
+
+#[test]
 fn failed_renewals_move_only_the_addresses_that_need_a_lease() {
     for needs_lease in [true, false] {
         let mut bed = Bed::new();
