@@ -10,6 +10,7 @@ mod leaderless;
 mod lost_quorum;
 mod node_names;
 mod power_cuts;
+mod reads_beside_writes;
 mod replacing;
 mod reserved_ports;
 mod slow_hardware;

@@ -18,8 +18,8 @@ use futures_util::future::BoxFuture;
 use guideway_plan::NodeId;
 use guideway_plan::member::NodeView;
 use guideway_resources::meta::UnixMillis;
-use guideway_state::Command;
 use guideway_state::state::Applied;
+use guideway_state::{Command, State};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -193,6 +193,12 @@ impl Consensus {
         self.node.components.node_key.rotate().await
     }
 
+    /// The latest applied state. Prefer this to a borrow of [`Consensus::watch`], which lasts to the end of its statement: a second
+    /// borrow in that time, as in [`Consensus::time`], deadlocks with a state machine that waits to publish.
+    pub fn state(&self) -> Arc<State> {
+        self.node.context.applied.current().state
+    }
+
     /// Watches the latest applied state, which stays available while Raft is stopped.
     pub fn watch(&self) -> watch::Receiver<Applied> {
         self.node.context.applied.subscribe()
@@ -200,7 +206,7 @@ impl Consensus {
 
     /// Waits until this node can decrypt the Secrets of a state: at once, unless it has missed a key rotation. Gives up
     /// after some seconds.
-    pub async fn await_keys(&self, state: &guideway_state::State) {
+    pub async fn await_keys(&self, state: &State) {
         read::await_keys(&self.node.context, state).await;
     }
 

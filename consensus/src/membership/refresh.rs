@@ -38,11 +38,9 @@ pub(crate) async fn track_members(context: Arc<Context>) {
                 return;
             }
         }
-        let now = (
-            fetched.borrow_and_update().index,
-            membership(&applied.borrow_and_update().state),
-            group.borrow_and_update().clone(),
-        );
+        let index = fetched.borrow_and_update().index;
+        let members = membership(&applied.borrow_and_update().state);
+        let now = (index, members, group.borrow_and_update().clone());
         if known.as_ref() != Some(&now) {
             known = Some(now);
             context.trust.notify_members_changed();

@@ -94,7 +94,7 @@ impl BackupTask {
         newest: &watch::Sender<Option<UnixMillis>>,
         metrics: &BackupMetrics,
     ) -> Result<Duration, ScheduledBackupError> {
-        let state = self.consensus.watch().borrow().state.clone();
+        let state = self.consensus.state();
         let cluster = state.cluster().map_or("", |uid| uid.0.as_str());
         let directory = BackupDirectory::new(&self.schedule.directory, &self.node, cluster);
         let listed = directory.clone();

@@ -21,7 +21,7 @@ pub(crate) fn run(
     async move {
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let state = Arc::clone(&consensus.watch().borrow().state);
+            let state = consensus.state();
             let (plan, series, accounting) = (plan.get(), Arc::clone(&series), Arc::clone(&accounting));
             let clean = move || {
                 if let Some(plan) = plan {

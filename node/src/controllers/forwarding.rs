@@ -131,10 +131,8 @@ pub(crate) async fn follow(
     let keyrings = consensus.credentials().watch_keyring();
     forwarding.expect_proxied_flows();
     while !forwarding.forwarder.has_failed() {
-        let (state, view) = (
-            states.borrow_and_update().state.clone(),
-            views.borrow_and_update().clone(),
-        );
+        let state = states.borrow_and_update().state.clone();
+        let view = views.borrow_and_update().clone();
         let is_used = !view.reports.is_empty() || forwarding.has_routes();
         if is_used && Instant::now() >= next_lookup {
             (resolved, next_lookup, known) = (resolve(&state).await, Instant::now() + NAME_LIFETIME, None);

@@ -36,7 +36,7 @@ struct Run {
 /// The status that a new Rebalance would first report.
 pub(crate) async fn preview(consensus: &Consensus, rpc: &RpcClient, rebalance: &Rebalance) -> RebalanceStatus {
     let counts = count(rpc, rebalance).await;
-    let (state, now) = (consensus.watch().borrow().state.clone(), Instant::now().into_std());
+    let (state, now) = (consensus.state(), Instant::now().into_std());
     Planner::new(rebalance, now)
         .step(&state, rebalance, &counts, now)
         .status
@@ -50,7 +50,7 @@ impl RebalanceTask {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let state = self.consensus.watch().borrow().state.clone();
+            let state = self.consensus.state();
             let mut running: Vec<Arc<Rebalance>> = state.running_rebalances().cloned().collect();
             drop(state);
             self.metrics.rebalances_running(running.len());
@@ -75,7 +75,7 @@ impl RebalanceTask {
             last_close: Instant::now(),
         });
         let counts = count(&self.rpc, rebalance).await;
-        let state = self.consensus.watch().borrow().state.clone();
+        let state = self.consensus.state();
         let step = run.planner.step(&state, rebalance, &counts, Instant::now().into_std());
         let Some(report) = step.report(rebalance) else {
             return Some(run);

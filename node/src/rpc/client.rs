@@ -39,16 +39,15 @@ impl RpcClient {
 
     /// The live nodes, without witnesses, whose ID and name satisfy `wanted`.
     pub(crate) fn live_nodes_where(&self, wanted: impl Fn(NodeId, &str) -> bool) -> Vec<NodeId> {
-        let applied = self.consensus.watch();
-        let applied = applied.borrow();
-        let live = applied.state.serving_nodes().filter(|(_, record)| record.live);
+        let state = self.consensus.state();
+        let live = state.serving_nodes().filter(|(_, record)| record.live);
         let wanted = live.filter(|(node, record)| wanted(*node, &record.facts.name));
         wanted.map(|(node, _)| node).collect()
     }
 
     /// The nodes that are down, but may only be paused. An answer about sessions is incomplete without them.
     pub(crate) fn paused_nodes_where(&self, wanted: impl Fn(NodeId, &str) -> bool) -> Vec<NodeId> {
-        let (state, now) = (self.consensus.watch().borrow().state.clone(), self.consensus.time());
+        let (state, now) = (self.consensus.state(), self.consensus.time());
         let paused = state
             .serving_nodes()
             .filter(|(node, record)| record.may_be_paused(now) && wanted(*node, &record.facts.name));

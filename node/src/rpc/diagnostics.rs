@@ -116,7 +116,7 @@ impl Diagnostics {
 
 /// Asks every member for its files.
 pub(crate) async fn of_all_nodes(consensus: &Consensus) -> Vec<NodeDiagnostics> {
-    let state = consensus.watch().borrow().state.clone();
+    let state = consensus.state();
     let mut requests = Vec::new();
     for (node, record) in state.nodes() {
         let name = record.facts.name.clone();

@@ -96,7 +96,7 @@ impl Collector {
             let quorum = consensus.quorum();
             page.add(&VOTERS, &[], quorum.voters as f64);
             page.add(&VOTERS_REACHABLE, &[], quorum.reachable as f64);
-            let state = Arc::clone(&consensus.watch().borrow().state);
+            let state = consensus.state();
             page.members(&state);
             page.writers(&state);
             let now = consensus.agreed_time();

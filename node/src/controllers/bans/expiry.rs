@@ -31,7 +31,7 @@ pub(super) async fn run(consensus: &Consensus) {
             continue;
         }
         let now = consensus.agreed_time();
-        let state = consensus.watch().borrow().state.clone();
+        let state = consensus.state();
         let expired = state.bans().filter(|ban| ban.has_expired(now));
         let deletions: Vec<Command> = expired.take(BATCH).map(deletion).collect();
         if deletions.is_empty() {

@@ -32,7 +32,7 @@ impl HealthTask {
         let is_lost = std::mem::replace(was_lost, is_lost_now) && is_lost_now;
         self.readiness.leader_lost(is_lost);
         let verdicts = is_lost.then(|| {
-            let state = self.consensus.watch().borrow().state.clone();
+            let state = self.consensus.state();
             let verdict = |target: &CheckTarget| Some((target.clone(), !self.prober.local_health(target)?.up));
             state.check_targets().filter_map(verdict).collect()
         });

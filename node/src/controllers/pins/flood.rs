@@ -95,7 +95,7 @@ impl Member {
     }
 
     fn pins(&self) -> Pins {
-        self.consensus.watch().borrow().state.pins().clone()
+        self.consensus.state().pins().clone()
     }
 
     /// Waits for a state of the pins on this node.

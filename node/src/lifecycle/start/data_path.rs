@@ -115,7 +115,7 @@ fn start_forwarding(
             started.forwarder.set_preloaded(program);
         }
     }
-    let state = consensus.watch().borrow().state.clone();
+    let state = consensus.state();
     let cluster = forwarding::cluster(&state, node, &guideway_vip::View::default(), &[].into());
     started.forwarder.set_cluster(cluster);
     Ok(started)

@@ -147,7 +147,7 @@ impl Node {
         let formats = FORMATS.to_vec();
         successor.send(&Message::Hello { formats })?;
         successor.send_sections(&self.early_sections(control)?)?;
-        let cluster_level = self.consensus.watch().borrow().state.level();
+        let cluster_level = self.consensus.state().level();
         successor.send(&Message::Offer(Offer {
             incarnation: self.incarnation,
             cluster_level,

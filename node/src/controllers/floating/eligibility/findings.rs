@@ -77,7 +77,8 @@ pub(super) async fn follow(
 ) {
     let (mut probes, mut routes) = (Probes::default(), Routes::default());
     while views.wait_for(|view| !view.reports.is_empty()).await.is_ok() {
-        let (view, state) = (views.borrow().clone(), data_path.state());
+        let view = views.borrow().clone();
+        let state = data_path.state();
         if routes.update(data_path.plan(), &view) {
             probes.set_targets(&routes.targets);
         }
