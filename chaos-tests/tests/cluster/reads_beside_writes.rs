@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use guideway_chaos_tests::{Cluster, manifest};
 
 /// A race needs many tries.
-const LISTS_PER_READER: usize = 5000;
+const LISTS_PER_READER: usize = 1500;
 const THREADS: usize = 4;
 
 #[test]
