@@ -301,12 +301,17 @@ pub(crate) fn preserved_client_address_keeps_to_the_firewall(site: &mut Site) {
     for node in NODES {
         set_rules(site, node, &admit_one_client(site));
     }
-    let client = site.host(OUTSIDE)[IPV4];
+    let clients = site.host(OUTSIDE);
     without_serving(&add_client(site, 94).map(|denied| Visit::new(&route, denied)), || {
         route.apply(site);
         (site.lab.api(1)).wait_condition(&route.gateway(), "Programmed", "True");
         site.configure(&ENDPOINTS, "");
-        route.wait_for_all(IPV4, "the client's address", |greeting| greeting.peer.ip() == client);
+        // An address that answers none of its clients is reported as blocked.
+        for family in FAMILIES {
+            route.wait_for_all(family, "the client's address", |greeting| {
+                greeting.peer.ip() == clients[family]
+            });
+        }
         wait_for_survival(site, &route);
     });
 }
