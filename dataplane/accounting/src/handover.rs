@@ -31,8 +31,8 @@ pub trait KernelForwarding: Send + Sync {
     fn takes_route(&self, socket: SocketKey, pool: PoolNumber) -> bool;
     /// Where one of them connects from.
     fn source(&self, socket: SocketKey, pool: PoolNumber, client: IpAddr, endpoint: SocketAddr) -> Source;
-    /// Whether a new connection of a route in mode Auto should wait, because [`KernelForwarding::takes_route`] may be about to become
-    /// true. That lasts for at most two seconds from the first call.
+    /// Whether a new connection should wait, because mode Auto has not decided or the node is about to get its source address.
+    /// That lasts for at most two seconds from the first call.
     fn is_undecided(&self, _socket: SocketKey, _pool: PoolNumber) -> bool {
         false
     }

@@ -117,7 +117,7 @@ impl Handovers {
 impl Record {
     /// Whether the route may be about to be handed over. A connection from the node's own address never is.
     pub(super) fn is_undecided(&self, settings: &SessionSettings, shared: &Shared) -> bool {
-        let is_first = settings.is_auto && settings.may_hand_over && self.stats.tries == 0;
+        let is_first = settings.may_hand_over && self.stats.tries == 0;
         let pool = self
             .dial
             .as_ref()

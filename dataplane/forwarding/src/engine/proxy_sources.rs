@@ -29,7 +29,7 @@ pub(super) struct Cursors([AtomicU32; 1024]);
 pub(crate) struct ProxySources {
     /// The routes that are handed over, with their listener's address.
     pub(crate) routes: BTreeMap<(SocketKey, PoolNumber), IpAddr>,
-    /// The routes whose connections wait for the decision of mode Auto.
+    /// The routes whose connections wait for the decision of mode Auto, or for a source address.
     pub(crate) undecided: BTreeMap<(SocketKey, PoolNumber), Arc<Wait>>,
     sources: BTreeMap<IpAddr, Sources>,
     choice: Arc<SourceChoice>,
@@ -43,6 +43,7 @@ pub(crate) struct ProxySources {
 struct Sources {
     /// The address itself, if this node holds it; `None` with a source pool.
     own: Option<Vec<IpAddr>>,
+    is_any_held: bool,
     ports: PortSpan,
     /// The nodes that hold one of them too. A server there would send its replies to its own host.
     holders: BTreeSet<IpAddr>,
@@ -56,17 +57,25 @@ impl Default for Cursors {
 }
 
 impl Handovers {
-    pub(super) fn proxy_sources(&self, program: &Program, inputs: &Inputs) -> Option<ProxySources> {
+    pub(super) fn proxy_sources(&mut self, program: &Program, inputs: &Inputs) -> Option<ProxySources> {
         let (mut routes, mut sources) = (BTreeMap::new(), BTreeMap::new());
+        let (before, mut waiting) = (std::mem::take(&mut self.source_waits), Vec::new());
         for (service, pool) in inputs.handed_over() {
-            routes.insert((service.names.socket, pool.number), service.address);
-            (sources.entry(service.address)).or_insert_with(|| sources_of(&program.routes, inputs, service.address));
+            let (route, address) = ((service.names.socket, pool.number), service.address);
+            routes.insert(route, address);
+            let own = (sources.entry(address)).or_insert_with(|| sources_of(&program.routes, inputs, address));
+            // Clients reach a new address a moment before the engine hears that the node holds it, or holds its sources.
+            if !own.is_any_held && !service.preserves_client_address {
+                let wait = (self.source_waits.entry(address))
+                    .or_insert_with(|| before.get(&address).cloned().unwrap_or_default());
+                waiting.push((route, Arc::clone(wait)));
+            }
         }
         let undecided = inputs.auto.undecided.iter();
         let undecided = undecided.filter_map(|((socket, pool), wait)| Some(((*socket, (*pool)?), Arc::clone(wait))));
         program.has_table().then(|| ProxySources {
             routes,
-            undecided: undecided.collect(),
+            undecided: waiting.into_iter().chain(undecided).collect(),
             sources,
             choice: Arc::clone(&program.sources),
             floating: inputs.cluster.addresses.keys().copied().collect(),
@@ -96,6 +105,7 @@ fn sources_of(routes: &Routes, inputs: &Inputs, listener: IpAddr) -> Sources {
             .flatten()
             .copied()
             .collect(),
+        is_any_held: !addresses.is_empty(),
         own: inputs.nat_ports(listener).map(|_| addresses),
         ports,
     }
