@@ -7,10 +7,11 @@ use etherparse::{SlicedPacket, TransportSlice};
 use guideway_accounting::IdleSession;
 use guideway_forwarding::{Event, Reason};
 use guideway_plan::node::Protocol;
+use guideway_plan::plan::ClientSettings;
 use guideway_plan::values::ForwardingMode;
 
 use crate::bed::frames::{IN, ends, syn, tcp};
-use crate::bed::{DROP, Node, REDIRECT, client, until, vip};
+use crate::bed::{DROP, Node, REDIRECT, client, mode, plan, pool, socket, until, vip};
 use crate::packets::{connect, serving};
 
 type Path = (SocketAddr, SocketAddr, u8);
@@ -98,4 +99,46 @@ fn direct_return_is_never_answered() {
     node.forward(&syn(client(true, 1), vip(true)));
     node.forward(&tcp((client(true, 1), vip(true), IN), "", (101, Some(501)), &[]));
     assert!(!close(&node));
+}
+
+/// Node 2, which has no address, once it has taken over a connection in whose last report each side had sent so many bytes. The client
+/// has sent one ACK through it since, with these numbers.
+fn taken_over(reported: (&[u8], &[u8]), (sequence, ack): (u32, u32)) -> Node {
+    let (first, client) = (serving(true, Protocol::Tcp, ForwardingMode::Nat), client(true, 1));
+    let (source, endpoint) = connect(&first, client, vip(true));
+    let (request, reply) = ((client, vip(true), IN), (endpoint, source, IN));
+    let asked = 101 + u32::try_from(reported.0.len()).expect("a few bytes");
+    first.forward(&tcp(request, "", (101, Some(501)), reported.0));
+    first.forward(&tcp(reply, "", (501, Some(asked)), reported.1));
+    let second = Node::start(2, 4096);
+    let pool = pool(true, &[1], mode(ForwardingMode::Nat));
+    second.apply(&plan(socket(true, Protocol::Tcp), pool, ClientSettings::default()));
+    second.pull_from(&first);
+    second.forward(&tcp(request, "", (sequence, Some(ack)), &[]));
+    until("the takeover", || second.sessions().pop());
+    second
+}
+
+#[test]
+fn acknowledgement_after_a_takeover_shows_the_answer_to_a_reported_request() {
+    for reported in [(&b"ping"[..], &b"pong"[..]), (b"ping", b"")] {
+        assert!(
+            taken_over(reported, (105, 505)).sessions()[0].is_answered,
+            "{reported:?}"
+        );
+    }
+    assert!(!taken_over((b"ping", b""), (105, 501)).sessions()[0].is_answered);
+}
+
+/// The numbers do not tell which side has sent last.
+#[test]
+fn connection_with_an_unreported_request_is_busy_until_its_next_answer() {
+    let (node, request) = (
+        taken_over((b"ping", b"pong"), (109, 509)),
+        (client(true, 1), vip(true), IN),
+    );
+    let (source, endpoint) = ends(&node.forward(&tcp(request, "", (109, Some(509)), &[]))).expect("TCP");
+    assert!(!node.sessions()[0].is_answered);
+    node.forward(&tcp((endpoint, source, IN), "", (509, Some(109)), b"pong"));
+    assert!(node.sessions()[0].is_answered);
 }

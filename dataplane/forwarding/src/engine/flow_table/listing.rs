@@ -35,7 +35,10 @@ fn id(slot: u32, flow: &Flow) -> LocalSessionId {
 
 /// Whether the endpoint has sent the last data or its FIN, or the client has sent nothing.
 fn is_answered(flow: &Flow) -> bool {
-    let has_replied = !flow.has(flag::REQUESTED) && flow.bytes[FROM_ENDPOINT] > 0;
+    // The only reply may have passed a lost node. The client's acknowledgement then shows it.
+    let is_acknowledged =
+        flow.has(flag::KNOWN[FROM_ENDPOINT]) && flow.ack.wrapping_sub(flow.sequence[FROM_ENDPOINT]).cast_signed() > 0;
+    let has_replied = !flow.has(flag::REQUESTED) && (flow.bytes[FROM_ENDPOINT] > 0 || is_acknowledged);
     let is_open = flow.is_tcp() && flow.mapping.mode == mode::NAT && !flow.has(flag::HALF_OPEN);
     is_open && (has_replied || flow.bytes[FROM_CLIENT] == 0 || flow.has(flag::FIN[FROM_ENDPOINT]))
 }
