@@ -219,13 +219,13 @@ fn restart_in_turn(site: &Site, route: &Route, dialogue: Dialogue, start: Start<
     });
 }
 
-/// The new owner of the address has seen no packet of one of the connections.
+/// The new owner of the address has seen no packet of one of the connections. That one has only had its greeting, because a request
+/// just before the loss may not be reported, and the connection then counts as busy.
 pub(crate) fn idle_connections_of_a_lost_node_are_closed(site: &mut Site) {
     let route = Route::served(site, "TCP", Mode::Nat);
     site.gather_on(VICTIM);
-    let [mut connection, mut silent] = [(); 2].map(|()| route.connect_to(IPV4, ENDPOINTS[0]));
+    let [mut connection, silent] = [(); 2].map(|()| route.connect_to(IPV4, ENDPOINTS[0]));
     connection.assert_echoes(100);
-    silent.assert_echoes(100);
     site.wait_for_handovers([&route]);
     site.lose_victim();
     connection.assert_echoes(100);
