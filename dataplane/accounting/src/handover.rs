@@ -31,9 +31,9 @@ pub trait KernelForwarding: Send + Sync {
     fn takes_route(&self, socket: SocketKey, pool: PoolNumber) -> bool;
     /// Where one of them connects from.
     fn source(&self, socket: SocketKey, pool: PoolNumber, client: IpAddr, endpoint: SocketAddr) -> Source;
-    /// Whether a new connection should wait, because mode Auto has not decided or the node is about to get its source address.
+    /// Whether a connection of this age should wait, because mode Auto has not decided or the node is about to get its source address.
     /// That lasts for at most two seconds from the first call.
-    fn is_undecided(&self, _socket: SocketKey, _pool: PoolNumber) -> bool {
+    fn is_undecided(&self, _socket: SocketKey, _pool: PoolNumber, _age: Duration) -> bool {
         false
     }
     /// Tells the other nodes of lasting connections, so that they can reset the clients if this node is lost. Returns false, and takes

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use guideway_forwarding::FloatingAddress;
+use guideway_forwarding::{Cluster, FloatingAddress};
 use guideway_plan::node::Protocol;
-use guideway_plan::plan::{AffinityKind, ClientSettings};
+use guideway_plan::plan::{AffinityKind, BackendSettings, ClientSettings};
 use guideway_plan::values::ForwardingMode;
 use guideway_plan::{NodeId, Plan};
+use guideway_resources::settings::{ProxyOut, ProxyVersion};
 
 use crate::bed::frames::{IN, ends, syn, udp};
 use crate::bed::{
@@ -114,4 +115,40 @@ fn sticky_client_keeps_its_source_on_another_node() {
     assert!(home.iter().chain(&borrowed).all(|source| source.ip() == first.ip()));
     assert!(home.iter().all(|source| source.port() < 33_280), "{home:?}");
     assert!(borrowed.iter().all(|source| source.port() >= 49_408), "{borrowed:?}");
+}
+
+#[test]
+fn connection_waits_for_the_source_address_of_its_handover() {
+    let proxy = Some(ProxyOut {
+        version: ProxyVersion::V2,
+        each_datagram: false,
+        checksum: false,
+    });
+    let pool = pool(
+        true,
+        &[1],
+        BackendSettings {
+            proxy,
+            ..mode(ForwardingMode::Nat)
+        },
+    );
+    let (node, socket, number) = (Node::start(2, 4096), socket(true, Protocol::Tcp), pool.number);
+    node.apply(&plan(socket, pool, ClientSettings::default()));
+    let kernel = node.forwarder.accept_handovers(|_, _, _, _| unreachable!("no flow"));
+    let kernel = kernel.upgrade().expect("a forwarder");
+    let waits = |seconds| kernel.is_undecided(socket, number, Duration::from_secs(seconds));
+    let hold = |numbers: &[u8]| {
+        let held = numbers.iter().map(|number| host(true, *number)).collect();
+        node.forwarder.set_cluster(Cluster { held, ..cluster(2) });
+    };
+    // Each connection has a wait of its own, so a late one at the release leaves that of the next acquisition.
+    assert_eq!([0, 2, 0].map(waits), [true, false, true]);
+    hold(&[100, 202]);
+    assert!(!waits(0));
+    hold(&[100]);
+    until("a node that gets no source address stops delaying its clients", || {
+        (!waits(0)).then_some(())
+    });
+    hold(&[]);
+    assert!(waits(0));
 }

@@ -1,5 +1,7 @@
 //! The kernel does not translate between IPv4 and IPv6, so a listener whose connections are handed over prefers endpoints of its own family.
 
+use std::time::Duration;
+
 use guideway_plan::node::BindAddress;
 use guideway_plan::plan::Pool;
 
@@ -19,7 +21,7 @@ impl ListenerState {
         pool.address(entry)
             .is_some_and(|endpoint| endpoint.is_ipv4() != own.is_ipv4())
             && shared.kernel_forwarding().is_some_and(|kernel| {
-                kernel.is_undecided(socket, pool.number) || kernel.takes_route(socket, pool.number)
+                kernel.is_undecided(socket, pool.number, Duration::ZERO) || kernel.takes_route(socket, pool.number)
             })
     }
 

@@ -77,7 +77,7 @@ impl Sessions {
         let dial = record.dial.as_ref()?;
         let (attempt, hash) = (dial.attempt, dial.hash);
         let endpoint_state = dial.listener_state.endpoint(attempt, &self.shared)?;
-        let is_undecided = record.is_undecided(&endpoint_state.session_settings, &self.shared);
+        let is_undecided = record.is_undecided(&endpoint_state.session_settings, &self.shared, self.clock.now());
         record.handover.set(Mark::AwaitsDecision, is_undecided);
         if is_undecided {
             self.watch(key, Interest::Read);

@@ -116,7 +116,7 @@ impl Handovers {
 
 impl Record {
     /// Whether the route may be about to be handed over. A connection from the node's own address never is.
-    pub(super) fn is_undecided(&self, settings: &SessionSettings, shared: &Shared) -> bool {
+    pub(super) fn is_undecided(&self, settings: &SessionSettings, shared: &Shared, now: Micros) -> bool {
         let is_first = settings.may_hand_over && self.stats.tries == 0;
         let pool = self
             .dial
@@ -125,7 +125,8 @@ impl Record {
             .and_then(|dial| dial.listener_state.pool());
         let listener = self.stats.listener.names.listener_socket();
         pool.is_some_and(|pool| {
-            (shared.kernel_forwarding()).is_some_and(|kernel| kernel.is_undecided(listener, pool.number))
+            let age = now.since(self.stats.opened);
+            (shared.kernel_forwarding()).is_some_and(|kernel| kernel.is_undecided(listener, pool.number, age))
         })
     }
 

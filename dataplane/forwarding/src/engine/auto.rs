@@ -13,7 +13,7 @@ use std::sync::Arc;
 use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::plan::Pool;
 
-pub(super) use self::waiting::{Wait, WaitingSyns};
+pub(super) use self::waiting::{LONGEST_WAIT, Wait, WaitingSyns};
 use super::endpoint_probes::{Evidence, keys};
 use super::listeners::path_problem;
 use super::services::{AutoKey, Service};

@@ -5,6 +5,7 @@ use std::hash::{Hash, Hasher};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use guideway_accounting::handover::Source;
 use guideway_accounting::handover::quic::QuicPath;
@@ -12,9 +13,9 @@ use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::pin::PoolNumber;
 use siphasher::sip::SipHasher13;
 
-use super::auto::Wait;
+use super::auto::{LONGEST_WAIT, Wait};
 use super::source_choice::SourceChoice;
-use super::{Handovers, Inputs, Program, Routes, random};
+use super::{Handovers, Inputs, Program, Routes, now, random};
 use crate::abi::{self, FIRST_PORT, PortSpan, Tuple};
 use crate::kernel::Lookups;
 
@@ -29,8 +30,10 @@ pub(super) struct Cursors([AtomicU32; 1024]);
 pub(crate) struct ProxySources {
     /// The routes that are handed over, with their listener's address.
     pub(crate) routes: BTreeMap<(SocketKey, PoolNumber), IpAddr>,
-    /// The routes whose connections wait for the decision of mode Auto, or for a source address.
-    pub(crate) undecided: BTreeMap<(SocketKey, PoolNumber), Arc<Wait>>,
+    /// The routes whose connections wait for the decision of mode Auto.
+    undecided: BTreeMap<(SocketKey, PoolNumber), Arc<Wait>>,
+    /// The routes that have no source address on this node, with the time until which one is expected.
+    awaiting_source: BTreeMap<(SocketKey, PoolNumber), i64>,
     sources: BTreeMap<IpAddr, Sources>,
     choice: Arc<SourceChoice>,
     pub(crate) floating: BTreeSet<IpAddr>,
@@ -57,25 +60,22 @@ impl Default for Cursors {
 }
 
 impl Handovers {
-    pub(super) fn proxy_sources(&mut self, program: &Program, inputs: &Inputs) -> Option<ProxySources> {
-        let (mut routes, mut sources) = (BTreeMap::new(), BTreeMap::new());
-        let (before, mut waiting) = (std::mem::take(&mut self.source_waits), Vec::new());
+    pub(super) fn proxy_sources(&self, program: &Program, inputs: &Inputs) -> Option<ProxySources> {
+        let (mut routes, mut sources, mut awaiting_source) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         for (service, pool) in inputs.handed_over() {
             let (route, address) = ((service.names.socket, pool.number), service.address);
             routes.insert(route, address);
             let own = (sources.entry(address)).or_insert_with(|| sources_of(&program.routes, inputs, address));
-            // Clients reach a new address a moment before the engine hears that the node holds it, or holds its sources.
             if !own.is_any_held && !service.preserves_client_address {
-                let wait = (self.source_waits.entry(address))
-                    .or_insert_with(|| before.get(&address).cloned().unwrap_or_default());
-                waiting.push((route, Arc::clone(wait)));
+                awaiting_source.extend(expects_source_until(inputs, address).map(|until| (route, until)));
             }
         }
         let undecided = inputs.auto.undecided.iter();
         let undecided = undecided.filter_map(|((socket, pool), wait)| Some(((*socket, (*pool)?), Arc::clone(wait))));
         program.has_table().then(|| ProxySources {
             routes,
-            undecided: waiting.into_iter().chain(undecided).collect(),
+            undecided: undecided.collect(),
+            awaiting_source,
             sources,
             choice: Arc::clone(&program.sources),
             floating: inputs.cluster.addresses.keys().copied().collect(),
@@ -83,6 +83,15 @@ impl Handovers {
             index_key: program.index_key,
             cursors: Arc::clone(&self.cursors),
         })
+    }
+}
+
+/// Clients reach a floating address a moment before the engine hears that the node holds it. Those of a source pool may follow it.
+fn expects_source_until(inputs: &Inputs, listener: IpAddr) -> Option<i64> {
+    if inputs.cluster.holds(listener) {
+        inputs.moved.get(&listener).map(|moved| moved + LONGEST_WAIT)
+    } else {
+        Some(i64::MAX)
     }
 }
 
@@ -112,6 +121,13 @@ fn sources_of(routes: &Routes, inputs: &Inputs, listener: IpAddr) -> Sources {
 }
 
 impl ProxySources {
+    /// Whether a connection of this age waits, for a source address or for the decision of mode Auto.
+    pub(crate) fn is_undecided(&self, route: (SocketKey, PoolNumber), age: Duration) -> bool {
+        let is_young = age < Duration::from_nanos(LONGEST_WAIT.unsigned_abs());
+        self.undecided.get(&route).is_some_and(|wait| wait.join(now()))
+            || (is_young && self.awaiting_source.get(&route).is_some_and(|until| now() < *until))
+    }
+
     pub(crate) fn choose(&self, route: (SocketKey, PoolNumber), client: IpAddr, endpoint: SocketAddr) -> Source {
         let listener = self.routes.get(&route);
         let Some((listener, sources)) = listener.and_then(|listener| self.sources.get_key_value(listener)) else {

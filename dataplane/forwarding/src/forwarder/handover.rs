@@ -14,7 +14,6 @@ use guideway_plan::plan::{ClientSettings, Pool};
 
 use super::{Forwarder, Shared};
 use crate::abi::Tuple;
-use crate::engine::now;
 
 impl Forwarder {
     /// The handle through which the proxy hands connections over. `readmit` counts a session toward the proxy's limits when this node
@@ -63,12 +62,9 @@ impl KernelForwarding for Shared {
         })
     }
 
-    fn is_undecided(&self, socket: SocketKey, pool: PoolNumber) -> bool {
+    fn is_undecided(&self, socket: SocketKey, pool: PoolNumber, age: Duration) -> bool {
         let sources = self.proxy_sources.load();
-        let wait = sources
-            .as_ref()
-            .and_then(|sources| sources.undecided.get(&(socket, pool)));
-        wait.is_some_and(|wait| wait.join(now()))
+        (sources.as_ref()).is_some_and(|sources| sources.is_undecided((socket, pool), age))
     }
 
     fn list_connections(&self, changes: &[ProxiedConnection]) -> bool {

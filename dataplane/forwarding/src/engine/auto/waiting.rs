@@ -14,7 +14,7 @@ use crate::engine::{Inputs, Program, now};
 use crate::lifetime::SECOND;
 
 /// With the tick that notices its end, a wait takes at most two seconds.
-const LONGEST_WAIT: i64 = 17 * SECOND / 10;
+pub(in crate::engine) const LONGEST_WAIT: i64 = 17 * SECOND / 10;
 
 /// Further SYNs are only dropped, and wait for their retransmission.
 const MAX_WAITING: usize = 16_384;

@@ -1,7 +1,7 @@
 //! Connections that the proxy hands over: their flows, and the labels that make each the same session as before.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -13,7 +13,6 @@ use super::Pass;
 use super::quic::ClosedFlows;
 use super::tracked::Tracked;
 use crate::abi::{self, Code, FROM_CLIENT, FROM_ENDPOINT, Flow, Operation, flag};
-use crate::engine::auto::Wait;
 use crate::engine::proxy_sources::Cursors;
 use crate::engine::services::{Names, Service};
 use crate::engine::{Engine, FlowTable, Inputs, Program, now, number};
@@ -45,8 +44,6 @@ pub(crate) struct Handovers {
     /// Connections that netfilter saw begin, but will not see end, by source and destination.
     pub(crate) stale_conntrack: Vec<(SocketAddr, SocketAddr)>,
     pub(in crate::engine) cursors: Arc<Cursors>,
-    /// For each listener address that has no source address on this node, the wait of its connections.
-    pub(in crate::engine) source_waits: BTreeMap<IpAddr, Arc<Wait>>,
     pub(in crate::engine) closed_quic: ClosedFlows,
     /// Whether the proxy may have connected from a NAT source address.
     pub(in crate::engine) is_used: bool,
