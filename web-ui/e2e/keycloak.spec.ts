@@ -169,5 +169,7 @@ test("a disabled user's dashboard session ends", async ({ page, request }) => {
   const [first, poke] = [sealed(), () => page.evaluate(async () => (await fetch("/sign-in")).status)];
   await expect.poll(async () => [await poke(), sealed() === first]).toEqual([200, false]);
   await admin(request, "PUT", "/staff/users/jane", { enabled: false });
-  await expect.poll(poke).toBe(401);
+  // The page reloads when it notices the end, which can interrupt a request.
+  await expect.poll(() => poke().catch(String)).toBe(401);
+  await expect(page.getByRole("button", { name: "Sign in with Example Corp" })).toBeVisible();
 });
