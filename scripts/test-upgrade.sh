@@ -6,7 +6,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 source scripts/test-build.sh
 
-release=69056460
+release=8699196e
 source=$target/previous/$release
 
 build_release() {

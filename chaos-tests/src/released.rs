@@ -12,6 +12,7 @@ pub mod interfaces;
 pub mod logs;
 mod openapi;
 mod runtime;
+pub mod services;
 
 /// The directory of each released version, oldest first.
 pub fn directories() -> Vec<PathBuf> {

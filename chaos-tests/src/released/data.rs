@@ -2,6 +2,7 @@
 
 mod level_10;
 mod level_11;
+mod level_12;
 mod level_7;
 mod level_8;
 mod level_9;
@@ -41,7 +42,10 @@ pub struct Expected {
     /// The history, as [`revisions`] gives it.
     #[serde(default)]
     pub revisions: Vec<String>,
-    /// Every stored object.
+    /// The revision that awaits confirmation. Its deadline has passed, so a node that opens the data rolls it back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unconfirmed: Option<usize>,
+    /// Every stored object, after that rollback.
     pub objects: Vec<Value>,
     /// Every pin, as [`pins`] gives it.
     pub pins: Vec<String>,
@@ -199,6 +203,9 @@ pub fn record(into: &Path) {
     if level >= Some(11) {
         level_11::configure(&node, [tcp[1], tcp[2]]);
     }
+    if level >= Some(12) {
+        level_12::configure(&node, [tcp[1], tcp[2]]);
+    }
     let printed = node
         .guideway(&["token", "create", "jane", "--lifetime", "3650d"])
         .expect("a token");
@@ -246,21 +253,42 @@ pub fn record(into: &Path) {
         ]
     };
     let flows = flows.into_iter().map(choose).collect();
-    let (objects, pins) = (objects(&api), pins(&api));
-    let revisions = level.map(|_| revisions(&api)).unwrap_or_default();
+    let unconfirmed = (level >= Some(12)).then(|| level_12::change_without_confirming(&node));
+    let mut expected = Expected {
+        token,
+        level,
+        revisions: level.map(|_| revisions(&api)).unwrap_or_default(),
+        unconfirmed,
+        objects: objects(&api),
+        pins: pins(&api),
+        flows,
+    };
     node.kill();
-    write(
-        into,
-        &node,
-        &Expected {
-            token,
-            level,
-            revisions,
-            objects,
-            pins,
-            flows,
-        },
-    );
+    save(&node, into);
+    if let Some(revision) = unconfirmed {
+        node.start();
+        wait_for_rollback(&node.api(), revision);
+        expected.objects = objects(&node.api());
+    }
+    let json = serde_json::to_string_pretty(&expected).expect("JSON");
+    std::fs::write(into.join(EXPECTED), json + "\n").expect("written");
+}
+
+/// Waits until the deadline of the last revision has rolled it back.
+pub fn wait_for_rollback(api: &Api, revision: usize) {
+    let rollback = format!("{} ", revision + 1);
+    wait::until("the automatic rollback", || {
+        let found = revisions(api).into_iter().find(|line| line.starts_with(&rollback));
+        found.ok_or("there is no later revision".to_owned())
+    });
+}
+
+/// Writes the [`ARCHIVE`] and the [`BACKUP`] of a stopped node.
+pub(super) fn save(node: &Member, into: &Path) {
+    pack(node, into);
+    let backup = into.join(BACKUP).display().to_string();
+    node.guideway(&["backup", "--stopped", "--to", &backup])
+        .expect("a backup");
 }
 
 /// Archives the data directory of a stopped node into a directory, as [`unpack`] reads it.
@@ -282,15 +310,6 @@ pub(super) fn pack(node: &Member, into: &Path) {
             .arg(node.data_dir())
             .arg("."),
     );
-}
-
-fn write(into: &Path, node: &Member, expected: &Expected) {
-    pack(node, into);
-    let backup = into.join(BACKUP).display().to_string();
-    node.guideway(&["backup", "--stopped", "--to", &backup])
-        .expect("a backup");
-    let json = serde_json::to_string_pretty(expected).expect("JSON");
-    std::fs::write(into.join(EXPECTED), json + "\n").expect("written");
 }
 
 /// Creates an object of every kind of level 6 but Drain and ApiToken; returns the Gateway.

@@ -86,11 +86,14 @@ fn check_before_and_after_finalizing(release: &Path, node: &mut Member) -> u64 {
     node.start();
     let recorded_level = expected.level.unwrap_or(6);
     check(node, &expected, |object| {
-        recorded_level == SERVED_LEVEL || !data::is_built_in(object)
+        recorded_level >= SERVED_LEVEL || !data::is_built_in(object)
     });
 
     let [level, supported] = data::levels(&node.api());
-    assert_eq!(level, SERVED_LEVEL);
+    assert_eq!(level, recorded_level.max(SERVED_LEVEL));
+    if level == supported {
+        return recorded_level;
+    }
     let said = wait::until("finalizing", || {
         node.guideway(&["cluster", "finalize", "--accept-changes"])
     });
@@ -104,9 +107,14 @@ fn check_before_and_after_finalizing(release: &Path, node: &mut Member) -> u64 {
 
 fn check(node: &Member, expected: &data::Expected, is_compared: impl Fn(&Value) -> bool) {
     let api = node.api();
+    if let Some(revision) = expected.unconfirmed {
+        data::wait_for_rollback(&api, revision);
+    }
     data::assert_objects(&api, &expected.objects, is_compared);
     if expected.level.is_some() {
-        assert_eq!(data::revisions(&api), expected.revisions);
+        // The newest revision is first.
+        let rollbacks = usize::from(expected.unconfirmed.is_some());
+        assert_eq!(data::revisions(&api)[rollbacks..], expected.revisions);
     }
     assert_eq!(data::pins(&api), expected.pins);
     for [listener, client, endpoint] in &expected.flows {

@@ -17,7 +17,7 @@ use guideway_chaos_tests::released::data;
 use guideway_chaos_tests::{Addresses, repository, wait};
 use serde_json::{Value, json};
 
-const RELEASE: &str = "0.6.0";
+const RELEASE: &str = "0.7.0";
 
 /// Fields whose values differ between runs; only their types are compared.
 const VARIABLE: [&str; 9] = [

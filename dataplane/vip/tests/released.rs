@@ -31,7 +31,7 @@ fn handover_state_matches_the_release() {
 
 fn golden(name: &str) -> String {
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../chaos-tests/released");
-    std::fs::read_to_string(format!("{directory}/0.6.0/formats/{name}")).expect("a golden file")
+    std::fs::read_to_string(format!("{directory}/0.7.0/formats/{name}")).expect("a golden file")
 }
 
 fn from_hex(text: &str) -> Vec<u8> {

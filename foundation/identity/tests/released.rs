@@ -5,13 +5,13 @@ use serde_json::Value;
 
 #[test]
 fn heartbeat_secret_matches_the_release() {
-    let (authority, secret) = golden("0.6.0/formats/heartbeat-secret.json");
+    let (authority, secret) = golden("0.7.0/formats/heartbeat-secret.json");
     assert_eq!(hex::encode(authority.heartbeat_secret()), secret);
 }
 
 #[test]
 fn syn_cookie_secret_matches_the_release() {
-    let (authority, secret) = golden("0.6.0/formats/syn-cookie-secret.json");
+    let (authority, secret) = golden("0.7.0/formats/syn-cookie-secret.json");
     assert_eq!(hex::encode(authority.syn_cookie_secret()), secret);
 }
 

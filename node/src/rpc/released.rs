@@ -9,8 +9,8 @@ use super::{RpcRequest, RpcResponse, encode};
 /// Each line is `request` or `response`, then the message.
 #[test]
 fn messages_match_the_release() {
-    let golden = include_str!("../../../chaos-tests/released/0.6.0/formats/peer-rpc.txt");
-    assert_eq!(golden.lines().count(), 39);
+    let golden = include_str!("../../../chaos-tests/released/0.7.0/formats/peer-rpc.txt");
+    assert_eq!(golden.lines().count(), 46);
     for line in golden.lines() {
         match line.split_once(' ') {
             Some(("request", json)) => assert_round_trip::<RpcRequest>(json),

@@ -21,9 +21,15 @@ pub(super) fn configure(node: &Member, endpoints: [SocketAddr; 2]) {
     from_expose(node, endpoints);
     from_a_file(node, endpoints);
     from_the_dashboard(&api, endpoints);
-    with_a_canary(node, endpoints);
+    if !stores_services(node) {
+        with_a_canary(node, endpoints);
+    }
     with_a_field_from_kubectl(node, endpoints[0]);
     with_a_separate_policy(node, endpoints[0]);
+}
+
+fn stores_services(node: &Member) -> bool {
+    super::levels(&node.api())[0] >= 12
 }
 
 fn plain_objects() -> Vec<Value> {
@@ -41,7 +47,7 @@ fn plain_objects() -> Vec<Value> {
     ]
 }
 
-fn expose(node: &Member, arguments: &str) {
+pub(super) fn expose(node: &Member, arguments: &str) {
     let arguments = format!("expose {arguments} --check none");
     node.guideway(&Vec::from_iter(arguments.split(' '))).expect("a service");
 }
@@ -86,10 +92,17 @@ fn from_a_file(node: &Member, [first, second]: [SocketAddr; 2]) {
             json!({"ports": [15_105], "redirectToHTTPS": true}),
         ),
     ];
+    apply_file(node, &services);
+}
+
+pub(super) fn apply_file(node: &Member, services: &[Value]) {
     let file = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(&file, manifest::stream(&services)).expect("written");
+    std::fs::write(&file, manifest::stream(services)).expect("written");
     let path = file.path().to_str().expect("UTF-8");
-    node.guideway(&["apply", "-f", path]).expect("services");
+    let mut arguments = vec!["apply", "-f", path];
+    // The certificate `tls` is for another name, which a cluster that stores services checks.
+    arguments.extend(stores_services(node).then_some("--force"));
+    node.guideway(&arguments).expect("services");
 }
 
 /// The requests of the form "Expose a service", and then of a dialog that changes the Backend.
@@ -111,7 +124,7 @@ fn from_the_dashboard(api: &Api, [first, second]: [SocketAddr; 2]) {
     apply_as_dashboard(api, &[backend]);
 }
 
-/// The request of the dialog "Add a canary".
+/// The request of the dialog "Add a canary" in 0.6.0. No stored service can have this route.
 fn with_a_canary(node: &Member, [first, second]: [SocketAddr; 2]) {
     expose(node, &format!("with-canary --port 15107 --to {first}"));
     let api = node.api();

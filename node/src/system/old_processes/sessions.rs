@@ -141,7 +141,7 @@ mod tests {
     /// The rows of a response are those of `peer-rpc.txt`.
     #[test]
     fn requests_match_the_release() {
-        let golden = include_str!("../../../../chaos-tests/released/0.6.0/formats/old-process-requests.txt");
+        let golden = include_str!("../../../../chaos-tests/released/0.7.0/formats/old-process-requests.txt");
         assert_eq!(golden.lines().count(), 4);
         for line in golden.lines() {
             let request: Request = serde_json::from_str(line).expect("a request");

@@ -9,7 +9,7 @@ use crate::core::cluster_limits::{ALL_CLIENTS, LimitKey, Report, Usage};
 
 #[test]
 fn report_matches_the_release() {
-    let hex = include_str!("../../../../../chaos-tests/released/0.6.0/formats/cluster-limits.txt").trim_end();
+    let hex = include_str!("../../../../../chaos-tests/released/0.7.0/formats/cluster-limits.txt").trim_end();
     let byte = |offset| u8::from_str_radix(&hex[offset..][..2], 16).expect("hexadecimal digits");
     let golden: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
     assert_eq!(Report::decode(&golden), Some(report()));

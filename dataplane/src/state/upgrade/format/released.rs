@@ -7,7 +7,7 @@ use super::Payload;
 /// Each line is a [`Payload`] in hexadecimal, then in JSON. Together they have every field and enum variant.
 #[test]
 fn payloads_match_the_release() {
-    let golden = golden("0.6.0/formats/handover-sessions.txt");
+    let golden = golden("0.7.0/formats/handover-sessions.txt");
     assert_eq!(golden.lines().count(), 3);
     for line in golden.lines() {
         let (hex, json) = line.split_once(' ').expect("two fields");
@@ -21,7 +21,7 @@ fn payloads_match_the_release() {
 /// The line is a worker's part in hexadecimal, then its flows and their QUIC state in JSON.
 #[test]
 fn quic_state_matches_the_release() {
-    let golden = golden("0.6.0/formats/handover-quic.txt");
+    let golden = golden("0.7.0/formats/handover-quic.txt");
     let (hex, json) = golden.trim_end().split_once(' ').expect("two fields");
     let bytes = from_hex(hex);
     let Ok((Payload::Worker(mut worker), trailer)) = postcard::take_from_bytes(&bytes) else {
@@ -36,7 +36,7 @@ fn quic_state_matches_the_release() {
 /// The trailer of a worker's part has the QUIC state of each flow, and then whether each profile needs a lease.
 #[test]
 fn leases_of_sessions_match_the_release() {
-    let bytes = from_hex(golden("0.6.0/formats/handover-leases.txt").trim_end());
+    let bytes = from_hex(golden("0.7.0/formats/handover-leases.txt").trim_end());
     let Ok((Payload::Worker(mut worker), trailer)) = postcard::take_from_bytes(&bytes) else {
         panic!("not a worker's part");
     };

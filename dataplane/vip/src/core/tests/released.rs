@@ -7,7 +7,7 @@ use crate::wire::{HeartbeatKey, Scope};
 /// Each line is a datagram in hexadecimal, then its content in JSON.
 #[test]
 fn routed_heartbeats_match_the_release() {
-    let golden = include_str!("../../../../../chaos-tests/released/0.6.0/formats/routed-heartbeats.txt");
+    let golden = include_str!("../../../../../chaos-tests/released/0.7.0/formats/routed-heartbeats.txt");
     assert_eq!(golden.lines().count(), 2);
     let key = HeartbeatKey::new(b"golden");
     for line in golden.lines() {
@@ -28,7 +28,7 @@ fn routed_heartbeats_match_the_release() {
 /// A line for each scope, in the same format.
 #[test]
 fn heartbeats_with_a_leader_match_the_release() {
-    let golden = include_str!("../../../../../chaos-tests/released/0.6.0/formats/leader-heartbeats.txt");
+    let golden = include_str!("../../../../../chaos-tests/released/0.7.0/formats/leader-heartbeats.txt");
     assert_eq!(golden.lines().count(), 2);
     let key = HeartbeatKey::new(b"golden");
     for (line, scope) in golden.lines().zip([Scope::Link, Scope::Routed]) {

@@ -96,7 +96,7 @@ fn flows() -> [(FlowKey, Slot, Replica); 2] {
 fn golden() -> Vec<(Vec<u8>, Vec<u8>)> {
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../chaos-tests/released/0.6.0/formats/udp-flows.txt"
+        "/../chaos-tests/released/0.7.0/formats/udp-flows.txt"
     );
     let text = std::fs::read_to_string(path).expect("a golden file");
     let lines = text.lines().map(|line| line.split_once(' ').expect("two fields"));
