@@ -2,7 +2,7 @@
 //!
 //! A line of `model/testdata/level-LEVEL/*.log` is `DIGEST PROPOSAL`. The digest covers the outcome, the snapshot records and the events
 //! after that entry. An empty line starts another cluster, which may begin at a lower level and be finalized. The proposals are those of
-//! this crate's scenario and property tests, selected to cover every field, condition and message that these reach.
+//! the scenario and property tests, selected to cover every field, condition and message that these reach.
 //!
 //! A line of `finalize-LEVEL.txt` is `DIGEST LOG CLUSTER`: the digest after finalizing that cluster of an earlier level's log.
 //!
@@ -44,6 +44,11 @@ fn level_11_gives_the_released_state() {
 }
 
 #[test]
+fn level_12_gives_the_released_state() {
+    check(12, 7);
+}
+
+#[test]
 fn finalizing_level_6_gives_the_released_state() {
     check_finalize(6);
 }
@@ -68,7 +73,12 @@ fn finalizing_level_10_gives_the_released_state() {
     check_finalize(10);
 }
 
-const LAST_RELEASED: u32 = 11;
+#[test]
+fn finalizing_level_11_gives_the_released_state() {
+    check_finalize(11);
+}
+
+const LAST_RELEASED: u32 = 12;
 
 fn directory(level: u32) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../testdata/level-{level}"))
