@@ -163,6 +163,11 @@ pub fn backup(applied: &Applied) -> impl Iterator<Item = Vec<u8>> + Send + use<>
 }
 
 impl Backup {
+    /// A warning for each service of an old release that a restore cannot store as an ExposedService.
+    pub fn plain_services(&self) -> Vec<String> {
+        migration::Migration::of(&self.state).plain_services
+    }
+
     /// Reads a backup, holding both the file and the decoded state in memory. Blocks on the disk.
     ///
     /// # Errors
@@ -335,9 +340,9 @@ mod tests {
     fn foreign_and_newer_files_are_rejected() {
         assert!(matches!(read(b""), Err(BackupError::Foreign { .. })));
         assert!(matches!(read(b"apiVersion: v1\n"), Err(BackupError::Foreign { .. })));
-        let error = read(b"guideway-backup 8\nwhatever").expect_err("newer").to_string();
+        let error = read(b"guideway-backup 9\nwhatever").expect_err("newer").to_string();
         assert!(
-            error.contains("version 8, this binary reads up to version 7"),
+            error.contains("version 9, this binary reads up to version 8"),
             "{error}"
         );
     }

@@ -23,7 +23,6 @@ mod log_throttle;
 pub(crate) mod refresh;
 pub(crate) mod registration;
 pub(crate) mod renewal;
-mod stored_services;
 pub(crate) mod time_recovery;
 
 /// Why a member was not promoted or removed.

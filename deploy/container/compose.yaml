@@ -2,7 +2,7 @@
 services:
   guideway:
     container_name: guideway
-    image: localhost/guideway:0.7.0
+    image: localhost/guideway:0.8.0
     network_mode: host
     volumes: ["guideway:/guideway"]
     read_only: true

@@ -52,7 +52,7 @@ pub(crate) enum RpcRequest {
     Sessions(SessionQuery),
     /// The same by age or idle time.
     TimedSessions(SessionQuery),
-    /// The first groups of its sessions. Needs cluster level 12.
+    /// The first groups of its sessions.
     SessionGroups(GroupQuery),
     /// Session open and close events.
     SessionEvents(SessionEventQuery),

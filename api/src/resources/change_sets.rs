@@ -33,7 +33,7 @@ use crate::rest::apply::Request;
 use crate::rest::commit::{Commit, Done, MAX_OBJECTS, Purpose, Role, Written, status};
 use crate::rest::decode;
 use crate::rest::patch::MAX_ATTEMPTS;
-use crate::rest::services::{check_readable, with_collapsed};
+use crate::rest::services::check_readable;
 use crate::rest::write::stored;
 
 /// Maximum deletions in a set: as many as a rollback can restore.
@@ -171,7 +171,6 @@ pub(super) async fn submit(
             ..ServiceOptions::default()
         },
     };
-    let services = Vec::from_iter(set.items.iter().filter(|item| item.is_service()).map(Item::key));
     for attempt in 0..MAX_ATTEMPTS {
         // Writes have version preconditions, so the first attempt can use the local state. A rejection or a no-op needs a
         // linearizable read, and so does a service or a part, since other objects depend on it.
@@ -182,10 +181,9 @@ pub(super) async fn submit(
             Freshness::Linearizable
         };
         let state = server.state(freshness).await?;
-        let with_services = with_collapsed(&state, &services);
         let writes = set.items.iter().zip(&requests).map(|(item, request)| {
             let write = match item.is_service() {
-                true => item.write_service(server, &with_services, &parameters, &set.takeover),
+                true => item.write_service(server, &state, &parameters, &set.takeover),
                 false => item.write(server, &state, request.as_ref()),
             };
             write.map_err(|status| status.within(&item.path))
@@ -408,13 +406,10 @@ impl Item {
         let key = self.key();
         let before = state.get(&key).filter(|_| !self.is_recreated);
         before.map_or(Ok(()), |before| check_readable(state, &self.target, before))?;
-        match (&self.manifest, before) {
-            (Some(manifest), Some(before)) if services::is_stored(manifest, before) => {
-                return Ok(Write::unchanged(before));
-            }
-            // The objects with a service's label can be deleted together, even if they do not amount to one.
-            (None, None) if !state.parts_of(&key).is_empty() => return Ok(Write::deletion(key, None)),
-            _ => {}
+        if let (Some(manifest), Some(before)) = (&self.manifest, before)
+            && services::is_stored(manifest, before)
+        {
+            return Ok(Write::unchanged(before));
         }
         let strict = WriteParameters {
             fields: FieldValidation::Strict,

@@ -13,7 +13,7 @@ use guideway_plan::traffic::{Key, RouteName, StatsQuery};
 use guideway_resources::name::Name;
 use guideway_resources::resource::{Drain, DrainPhase};
 use guideway_state::state::ServerEndpoint;
-use guideway_state::{State, serving};
+use guideway_state::State;
 use serde_json::Value;
 
 pub(crate) use self::drain::wait_time;
@@ -39,7 +39,7 @@ struct Row {
     namespace: String,
     name: String,
     body: ServerBody,
-    /// The statistics of its endpoints.
+    /// The statistics of its endpoints. They include the sessions that have outlived their route.
     keys: BTreeSet<Key>,
 }
 
@@ -118,12 +118,7 @@ async fn with_sessions(server: &Server, target: &Target, rows: Vec<Row>) -> List
     }
     let mut active = active.into_iter();
     let items = rows.into_iter().map(|mut row| {
-        // The second sum has the sessions that have outlived their route too. A node of 0.6.0 adds only to the first.
-        let mut sums = [0; 2];
-        for (key, active) in row.keys.iter().zip(&mut active) {
-            sums[usize::from(matches!(key, Key::Endpoint(route, _) if route.name.is_empty()))] += active;
-        }
-        row.body.status.sessions = sums.into_iter().max();
+        row.body.status.sessions = Some(active.by_ref().take(row.keys.len()).sum());
         row.encode(target)
     });
     let state = Arc::clone(&server.cluster.watch().borrow().state);
@@ -149,10 +144,7 @@ impl Row {
             for route in state.routes_of_server_endpoint(endpoint) {
                 listed.routes.push(Name::of_key(route).to_string());
                 listed.down |= state.is_failing(route, address);
-                keys.extend(
-                    [serving::route_name(route), RouteName::all_of(&route.namespace)]
-                        .map(|name| Key::Endpoint(name, address)),
-                );
+                keys.insert(Key::Endpoint(RouteName::all_of(&route.namespace), address));
             }
             keys.insert(Key::Endpoint(RouteName::all_of(endpoint.namespace()), address));
             let drain = state.is_draining(endpoint.namespace(), address);

@@ -148,7 +148,7 @@ impl Commit<'_> {
                 Some(states) => check.judge(states, prediction.effect.clone()).await?,
                 None => Vec::new(),
             };
-            command = check::guarded(state, expected, command);
+            command = check::guarded(expected, command);
         }
         let mut slot = server.admit_audited(caller).await?;
         slot.begin(

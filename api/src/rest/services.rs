@@ -3,7 +3,6 @@
 //! It is stored like any other kind. It differs in that its parts are written with it (`commit::plan`), a merge patch may have
 //! directives and creates a service that does not exist, and a request needs the permissions for its parts.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use guideway_expose::{Error, LISTENER_NAMES, Naming};
@@ -17,7 +16,6 @@ use serde_json::{Value, json};
 use crate::auth::authorization;
 use crate::catalog::{Resource, Verb};
 use crate::context::Server;
-use crate::http::blocking::blocking;
 use crate::http::query::{Freshness, WriteParameters};
 use crate::http::status::Status;
 use crate::request::target::Target;
@@ -28,50 +26,16 @@ use crate::rest::decode;
 const KUBECTL_APPLY: &str = "kubectl-client-side-apply";
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
-/// The state for a request of any kind. For ExposedServices it also has those that exist only as their parts, as all do before
-/// the cluster is finalized. Fails if the caller may not read the service that the request names.
+/// The state for a request of any kind. Fails if the request names a service that the caller may not read.
 pub(crate) async fn state(server: &Server, target: &Target, freshness: Freshness) -> Result<Arc<State>, Status> {
     let state = server.state(freshness).await?;
-    if !target.resource.is_service() {
-        return Ok(state);
+    if target.resource.is_service()
+        && target.name.is_some()
+        && let Some(service) = state.get(&target.key(Kind::ExposedService))
+    {
+        check_readable(&state, target, service)?;
     }
-    let target = target.clone();
-    blocking(move || {
-        let state = with_unstored(&state, &target);
-        if let Some(service) = target.name.as_ref().and(state.get(&target.key(Kind::ExposedService))) {
-            check_readable(&state, &target, service)?;
-        }
-        Ok(state)
-    })
-    .await?
-}
-
-/// Adds the services of a request that exist only as their parts.
-pub(crate) fn with_unstored(state: &Arc<State>, target: &Target) -> Arc<State> {
-    let keys = match &target.name {
-        Some(_) => vec![target.key(Kind::ExposedService)],
-        None => Vec::from_iter(state.unstored_services(target.namespace.as_deref())),
-    };
-    with_collapsed(state, &keys)
-}
-
-/// Adds those of these services that exist only as their parts.
-pub(crate) fn with_collapsed(state: &Arc<State>, keys: &[ObjectKey]) -> Arc<State> {
-    let unstored = keys.iter().filter(|key| state.get(key).is_none());
-    let services = Vec::from_iter(unstored.filter_map(|key| find(state, key)).map(Cow::into_owned));
-    if services.is_empty() {
-        return Arc::clone(state);
-    }
-    Arc::new(state.with_services(services))
-}
-
-/// A stored service, or the one that its parts amount to.
-pub(crate) fn find<'a>(state: &'a State, key: &ObjectKey) -> Option<Cow<'a, Object>> {
-    if let Some(stored) = state.get(key) {
-        return Some(Cow::Borrowed(stored));
-    }
-    let collapsed = guideway_expose::collapse_unstored(key, &state.parts_of(key)).ok()?;
-    Some(Cow::Owned(Arc::new(collapsed).into()))
+    Ok(state)
 }
 
 /// The service in an object of that kind.
@@ -179,17 +143,16 @@ fn applied_by_kubectl(parameters: &WriteParameters, document: &Value) -> Option<
     file.get_mut("spec").map(Value::take)
 }
 
-/// Fails if a service is missing only because its parts do not amount to one, so that a patch does not replace them.
+/// Fails if plain objects have the label of a service that does not exist, so that a patch does not replace their settings.
 pub(crate) fn check_absent(state: &State, key: &ObjectKey) -> Result<(), Status> {
-    let parts = state.parts_of(key);
-    match guideway_expose::collapse_unstored(key, &parts) {
-        Err(mismatch) if !parts.is_empty() => Err(Status::collision(format!(
-            "the objects with the label {LABEL}={} do not amount to a service, because {mismatch}; change them one by one, or replace \
-             them with a whole ExposedService through `guideway apply`",
-            key.name
-        ))),
-        _ => Ok(()),
+    if state.parts_of(key).is_empty() {
+        return Ok(());
     }
+    Err(Status::collision(format!(
+        "the objects with the label {LABEL}={} are plain objects, and no service; change them one by one, or replace them with a \
+         whole ExposedService through `guideway apply`",
+        key.name
+    )))
 }
 
 /// The response for an invalid service.

@@ -89,9 +89,13 @@ pub fn is_service(object: &Value) -> bool {
     object["kind"] == "ExposedService"
 }
 
-/// Of the objects that are compared, a node must have exactly the expected ones, as they were written. A service is compared by its parts.
+/// Of the objects that are compared, a node must have exactly the expected ones, as they were written. The services that a migration has
+/// stored are compared by their parts.
 pub fn assert_objects(api: &Api, expected: &[Value], is_compared: impl Fn(&Value) -> bool) {
-    let is_compared = |object: &Value| !is_service(object) && is_compared(object);
+    let has_stored_services = expected
+        .iter()
+        .any(|object| is_service(&object["metadata"]["ownerReferences"][0]));
+    let is_compared = |object: &Value| (has_stored_services || !is_service(object)) && is_compared(object);
     let found = objects(api);
     for object in expected.iter().filter(|object| is_compared(object)) {
         let stored = found

@@ -11,7 +11,7 @@ use guideway_chaos_tests::{Addresses, http, wait};
 use serde_json::Value;
 
 /// The level of the last release.
-const SERVED_LEVEL: u64 = 11;
+const SERVED_LEVEL: u64 = 12;
 
 #[test]
 fn a_released_data_directory_opens_whole() {
@@ -86,14 +86,11 @@ fn check_before_and_after_finalizing(release: &Path, node: &mut Member) -> u64 {
     node.start();
     let recorded_level = expected.level.unwrap_or(6);
     check(node, &expected, |object| {
-        recorded_level >= SERVED_LEVEL || !data::is_built_in(object)
+        recorded_level == SERVED_LEVEL || !data::is_built_in(object)
     });
 
     let [level, supported] = data::levels(&node.api());
-    assert_eq!(level, recorded_level.max(SERVED_LEVEL));
-    if level == supported {
-        return recorded_level;
-    }
+    assert_eq!(level, SERVED_LEVEL);
     let said = wait::until("finalizing", || {
         node.guideway(&["cluster", "finalize", "--accept-changes"])
     });

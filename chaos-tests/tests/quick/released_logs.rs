@@ -60,7 +60,7 @@ fn come_up(fixture: &Path, order: [usize; 3], is_tail_committed: bool) {
     let tail = api::path_of(&manifest::config_map(logs::UNCOMMITTED, ""));
     for member in &members {
         let api = member.api();
-        assert_eq!(data::levels(&api)[0], 11);
+        assert_eq!(data::levels(&api)[0], 12);
         data::assert_objects(&api, &expected, |object| !data::is_built_in(object) && !is_tail(object));
         assert_eq!(api.get(&tail).expect("a response").is_success(), is_tail_committed);
         wait::until("the listener", || {

@@ -112,7 +112,7 @@ fn node_refuses_to_take_over_a_cluster_below_the_served_level() {
     let node = released_node(directory.path(), &addresses);
     let mut frames = golden("old");
     for offer in frames.iter_mut().filter_map(|frame| frame.message.get_mut("Offer")) {
-        (offer["data_dir"], offer["cluster_level"]) = (json!(node.data_dir()), json!(10));
+        (offer["data_dir"], offer["cluster_level"]) = (json!(node.data_dir()), json!(11));
     }
     let (mut channel, stdin) = UnixStream::pair().expect("a socket pair");
     channel.set_read_timeout(Some(wait::DEADLINE)).expect("a timeout");
@@ -125,8 +125,8 @@ fn node_refuses_to_take_over_a_cluster_below_the_served_level() {
     let reply = read_frame(&mut channel).expect("a reply").message;
     let reason = reply["Failed"]["reason"].as_str().expect("a refusal");
     for part in [
-        "is at level 10",
-        "every node to 0.6.0",
+        "is at level 11",
+        "every node to 0.7.0",
         "`guideway cluster finalize`",
         "stop all nodes",
     ] {

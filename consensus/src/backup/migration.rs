@@ -2,15 +2,18 @@
 //!
 //! One task, [`run`], runs on every node, and idles unless it is the leader. It owns nothing, and ends with the migration or when the node stops.
 
+mod commands;
+
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use guideway_resources::level;
-use guideway_state::Command;
 use guideway_state::state::Applied;
+use guideway_state::{Outcome, Refusal};
 
+pub(super) use self::commands::Migration;
 use crate::raft::context::{Context, blocking};
 use crate::raft::propose::{ProposeError, Proposer};
 use crate::raft::read::{self, ReadError};
@@ -29,6 +32,8 @@ enum MigrationError {
     Backup { path: PathBuf, source: io::Error },
     #[error(transparent)]
     Propose(#[from] ProposeError),
+    #[error("the migration was refused: {0}")]
+    Refused(Box<Refusal>),
 }
 
 pub(crate) async fn run(context: Arc<Context>, proposer: Arc<Proposer>) {
@@ -53,11 +58,19 @@ async fn migrate(context: &Context, proposer: &Proposer) -> Result<(), Migration
     }
     let path = context.config.data_dir.join(format!("level-{from}.backup"));
     let target = path.clone();
-    let saved = blocking(move || save_backup(&applied, &target)).await;
-    if let Err(source) = saved.map_err(io::Error::other).flatten() {
-        return Err(MigrationError::Backup { path, source });
+    let prepared = blocking(move || save_backup(&applied, &target).map(|()| Migration::of(&applied.state))).await;
+    let migration = match prepared.map_err(io::Error::other).flatten() {
+        Ok(migration) => migration,
+        Err(source) => return Err(MigrationError::Backup { path, source }),
+    };
+    for command in &migration.commands {
+        if let Outcome::Refused(refusal) = proposer.propose(command).await?.outcome {
+            return Err(MigrationError::Refused(Box::new(refusal)));
+        }
     }
-    proposer.propose(&Command::Finalize { level: to }).await?;
+    for warning in migration.plain_services {
+        tracing::warn!("{warning}");
+    }
     tracing::warn!(from, to, backup = %path.display(), "raised the cluster level; the backup is for the previous version");
     Ok(())
 }

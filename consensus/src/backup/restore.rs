@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use guideway_plan::NodeId;
 use guideway_plan::digest::Digest;
 use guideway_plan::node::NodeInfo;
-use guideway_resources::level;
 use guideway_resources::meta::UnixMillis;
 use guideway_state::cluster_keys::{ClusterKeys, KeyIds, RotationPhase};
 use guideway_state::{Command, Outcome, Proposal, Refusal, State};
@@ -14,6 +13,7 @@ use openraft::impls::BasicNode;
 use openraft::storage::RaftLogStorage;
 
 use crate::backup::Backup;
+use crate::backup::migration::Migration;
 use crate::identity::credentials::directory::{self, IdentityDirectory};
 use crate::identity::credentials::keyring::Keyring;
 use crate::identity::credentials::{Credentials, CredentialsError};
@@ -76,7 +76,7 @@ impl From<CredentialsError> for RestoreError {
 }
 
 /// Restores a backup into an empty directory. The node gets the next ID, the old members are removed, and join tokens
-/// are revoked. A backup below the level of the last release is finalized at that level. With a saved identity, existing certificates and kubeconfigs stay valid.
+/// are revoked. A backup below the level of the last release is migrated to that level. With a saved identity, existing certificates and kubeconfigs stay valid.
 ///
 /// # Errors
 /// The directory holds a node or cannot be written, or the identity does not fit the backup.
@@ -174,9 +174,8 @@ fn replace_members(
         Outcome::Refused(refusal) => Err(RestoreError::Refused(Box::new(refusal))),
         outcome => Ok(outcome),
     };
-    let level = level::PREVIOUS;
-    if state.level() < level {
-        apply(&mut state, Command::Finalize { level })?;
+    for command in Migration::of(&state).commands {
+        apply(&mut state, command)?;
     }
     let tokens: Vec<String> = state.join_tokens().map(|(id, _)| id.to_owned()).collect();
     for id in tokens {

@@ -13,7 +13,6 @@ use guideway_state::level_changes::{LevelChange, level_changes};
 use guideway_state::{Command, Outcome, Refusal};
 use serde::{Deserialize, Serialize};
 
-use super::stored_services;
 use crate::identity::file::Identity;
 use crate::raft::context::{Context, blocking};
 use crate::raft::propose::{ProposeError, Proposer};
@@ -35,9 +34,6 @@ pub struct Finalized {
     pub to: u32,
     /// The changes of behaviour that come with that level.
     pub changes: Vec<LevelChange>,
-    /// The services whose parts stay plain objects, each with the reason.
-    #[serde(default)]
-    pub plain_services: Vec<String>,
 }
 
 /// How far a request to finalize goes.
@@ -100,9 +96,6 @@ pub enum FinalizeError {
         /// Never empty.
         changes: Vec<LevelChange>,
     },
-    /// A service was written between the check and the command.
-    #[error("a service was changed meanwhile; run the command again")]
-    ServiceChanged,
     /// The current members could not be read; nothing was changed.
     #[error(transparent)]
     Read(#[from] ReadError),
@@ -121,12 +114,10 @@ pub(crate) async fn finalize(
     let from = state.level();
     let level = context.config.facts.level.min(level::CURRENT).max(from);
     let changes = level_changes(&state, level);
-    let services = stored_services::collapse(&state, level);
     let finalized = Finalized {
         from,
         to: level,
         changes,
-        plain_services: services.plain,
     };
     if level == from {
         return Ok((finalized, None));
@@ -151,28 +142,14 @@ pub(crate) async fn finalize(
         }
         FinalizeMode::RefuseChanges | FinalizeMode::AcceptChanges => {}
     }
-    // The services come with the level, so that no reader finds them missing.
-    let mut stores = services.commands.into_iter();
-    let first = match stores.next() {
-        Some(store) => Command::Together(vec![Command::Finalize { level }, store]),
-        None => Command::Finalize { level },
-    };
-    let mut index = 0;
-    for command in std::iter::once(first).chain(stores) {
-        let committed = proposer.propose(&command).await?;
-        let outcome = match committed.outcome {
-            Outcome::Refused(Refusal::Together { refusal, .. }) => Outcome::Refused(*refusal),
-            outcome => outcome,
-        };
-        match outcome {
-            Outcome::Refused(Refusal::NodeTooOld { name, version, .. }) => {
-                return Err(not_ready(vec![format!("{name} runs {version}")]));
-            }
-            Outcome::Refused(Refusal::NodeNotLive(name)) => return Err(not_ready(vec![format!("{name} is down")])),
-            Outcome::Refused(_) => return Err(FinalizeError::ServiceChanged),
-            _ => index = committed.index,
+    let committed = proposer.propose(&Command::Finalize { level }).await?;
+    let index = match committed.outcome {
+        Outcome::Refused(Refusal::NodeTooOld { name, version, .. }) => {
+            return Err(not_ready(vec![format!("{name} runs {version}")]));
         }
-    }
+        Outcome::Refused(Refusal::NodeNotLive(name)) => return Err(not_ready(vec![format!("{name} is down")])),
+        _ => committed.index,
+    };
     context.wait_applied(index).await;
     Ok((finalized, Some(index)))
 }

@@ -78,7 +78,7 @@ mod tests {
         assert_eq!(check(level::PREVIOUS), Ok(()));
         let refusal = check(level::PREVIOUS - 1).expect_err("too old");
         assert!(
-            refusal.ends_with("upgrade that node to Guideway 0.6.0 or newer"),
+            refusal.ends_with("upgrade that node to Guideway 0.7.0 or newer"),
             "{refusal}"
         );
         assert!(

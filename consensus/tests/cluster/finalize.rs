@@ -49,24 +49,24 @@ fn backup_version(member: &Member) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn formats_change_only_after_finalize() {
-    let mut cluster = Cluster::start_at(11, 3, Tuning::default()).await;
-    restart_at(&mut cluster, 0, 12).await;
-    restart_at(&mut cluster, 1, 12).await;
+    let mut cluster = Cluster::start_at(12, 3, Tuning::default()).await;
+    restart_at(&mut cluster, 0, 13).await;
+    restart_at(&mut cluster, 1, 13).await;
     let message = refusal(&cluster).await;
     assert!(
-        message.contains("0.7.0 or newer") && message.contains("node-3 runs 0.0.0"),
+        message.contains("0.8.0 or newer") && message.contains("node-3 runs 0.0.0"),
         "{message}"
     );
 
     // An entry that the third node cannot decode must not reach its log, even as a refused one.
     let node = cluster.members[0].node();
-    let proposed = node.propose(Command::Finalize { level: 12 }).await.expect("an answer");
+    let proposed = node.propose(Command::Finalize { level: 13 }).await.expect("an answer");
     assert!(
         matches!(proposed.outcome, Outcome::Refused(Refusal::NodeTooOld { .. })),
         "{proposed:?}"
     );
 
-    restart_at(&mut cluster, 2, 12).await;
+    restart_at(&mut cluster, 2, 13).await;
     cluster.members[2].shut_down().await;
     let message = refusal(&cluster).await;
     assert!(message.contains("node-3 is down"), "{message}");
@@ -77,31 +77,30 @@ async fn formats_change_only_after_finalize() {
     })
     .await;
     for member in cluster.running() {
-        assert_eq!((member.state().level(), identity_version(member)), (11, 6));
-        assert_eq!(backup_version(member), "guideway-backup 6");
+        assert_eq!((member.state().level(), identity_version(member)), (12, 7));
+        assert_eq!(backup_version(member), "guideway-backup 7");
     }
 
     let raised_from = |from| Finalized {
         from,
-        to: 12,
+        to: 13,
         changes: Vec::new(),
-        plain_services: Vec::new(),
     };
     assert_eq!(
         node.finalize(FinalizeMode::RefuseChanges).await.expect("ready"),
-        raised_from(11)
+        raised_from(12)
     );
     assert_eq!(
         node.finalize(FinalizeMode::RefuseChanges).await.expect("done"),
-        raised_from(12)
+        raised_from(13)
     );
     eventually("every data directory is marked", || async {
-        cluster.running().all(|member| identity_version(member) == 7)
+        cluster.running().all(|member| identity_version(member) == 8)
     })
     .await;
-    assert_eq!(backup_version(&cluster.members[2]), "guideway-backup 7");
+    assert_eq!(backup_version(&cluster.members[2]), "guideway-backup 8");
     node.propose(write("after", 1)).await.expect("committed");
-    restart_at(&mut cluster, 0, 12).await;
+    restart_at(&mut cluster, 0, 13).await;
     cluster.equal_states().await;
     assert_eq!(written(&cluster.members[0].state(), "after"), Some(1));
 }
@@ -109,16 +108,16 @@ async fn formats_change_only_after_finalize() {
 #[tokio::test(flavor = "multi_thread")]
 async fn old_binary_join_reports_required_version() {
     let cluster = Cluster::start(1, Tuning::default()).await;
-    assert_eq!(identity_version(&cluster.members[0]), 7);
+    assert_eq!(identity_version(&cluster.members[0]), 8);
     let directory = tempfile::tempdir().expect("a directory");
     let mut old = facts("old", "127.0.0.1:1".parse().expect("an address"));
-    old.level = 11;
+    old.level = 12;
     let joined = guideway_consensus::join(directory.path(), joining(cluster.members[0].token().await, old)).await;
     let Err(JoinError::Unreachable { problem, .. }) = joined else {
         panic!("{joined:?}");
     };
     assert!(
-        problem.contains("upgrade that node to Guideway 0.7.0 or newer"),
+        problem.contains("upgrade that node to Guideway 0.8.0 or newer"),
         "{problem}"
     );
     assert_eq!(cluster.members[0].state().nodes().count(), 1);
@@ -129,7 +128,7 @@ async fn old_member_is_excluded_from_quorum() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let old = &mut cluster.members[2];
     old.shut_down().await;
-    old.facts.level = 11;
+    old.facts.level = 12;
     old.start().await;
     let id = old.id;
     eventually("it is marked down", || async {

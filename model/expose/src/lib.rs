@@ -35,7 +35,7 @@ pub use self::ports::{admit, advice};
 pub use self::service::dns_label;
 pub use self::written::{check_restrictions, fewest_parts, normalize};
 
-/// The field manager of the parts. A node of 0.6.0 keeps only this manager's fields when it updates a service.
+/// The field manager of the parts.
 pub const MANAGER: &str = "guideway-expose";
 
 /// `spec.forwarding.mode` of a BackendTrafficPolicy.

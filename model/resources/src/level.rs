@@ -4,7 +4,7 @@
 //! `State::apply` and in what it calls, and nowhere else.
 
 /// The highest level that this code can apply. A new cluster starts at it; an upgraded one reaches it by `Command::Finalize`.
-pub const CURRENT: u32 = 12;
+pub const CURRENT: u32 = 13;
 /// The level of the last release, and the lowest that is served.
 pub const PREVIOUS: u32 = CURRENT - 1;
 /// The level of the first release.
@@ -35,7 +35,8 @@ pub const fn release(level: u32) -> Release {
         9 => Release { version: "0.4.0", log: 4, snapshot: 6, backup: 4, identity: 4 },
         10 => Release { version: "0.5.0", log: 5, snapshot: 7, backup: 5, identity: 5 },
         11 => Release { version: "0.6.0", log: 6, snapshot: 8, backup: 6, identity: 6 },
-        12.. => Release { version: "0.7.0", log: 7, snapshot: 9, backup: 7, identity: 7 },
+        12 => Release { version: "0.7.0", log: 7, snapshot: 9, backup: 7, identity: 7 },
+        13.. => Release { version: "0.8.0", log: 8, snapshot: 10, backup: 8, identity: 8 },
     }
 }
 
@@ -152,9 +153,6 @@ pub const WHOLE_PEM_FILES: u32 = 12;
 
 /// Introduced typed messages and receipts in the replication stream of forwarded flows.
 pub const FLOW_RECEIPTS: u32 = 12;
-
-/// Nodes sum their sessions in groups.
-pub const SESSION_GROUPS: u32 = 12;
 
 /// From this level on, an ExposurePolicy also applies to the probes of health checks that are older than it.
 pub const FILTERED_PROBES: u32 = 12;

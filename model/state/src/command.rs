@@ -372,10 +372,10 @@ pub enum Command {
         /// The switchover as the leader saw it. After a later step, nothing changes.
         seen: SwitchoverStatus,
     },
-    /// Stores the services that an earlier level had only as their parts, or none if a part has changed since. Needs cluster level 12.
+    /// Stores the services that an earlier level had only as their parts, or none if a part has changed since.
     StoreServices(Vec<CollapsedService>),
     /// A write to services that is refused as a conflict if it gives their parts other faults than its proposer has foreseen. It takes
-    /// effect only as the outermost command. Needs cluster level 12.
+    /// effect only as the outermost command.
     Checked {
         /// The new faults that are acceptable.
         expected: Vec<Fault>,

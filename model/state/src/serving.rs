@@ -21,7 +21,6 @@ use guideway_plan::diagnosis::Cause;
 pub use guideway_status::healthy::ENDPOINTS_DOWN;
 
 pub use self::affected::{created_between, routes_using};
-pub(crate) use self::firewall::auto_routes_with_acl;
 pub use self::firewall::{is_forwarded_from_start, may_be_forwarded, unfiltered_routes};
 pub use self::frontends::removed_frontends;
 pub use self::in_force::{Settings, Sources, Subject, settings_along, settings_of, values_of};

@@ -546,8 +546,8 @@ mod tests {
     fn errors_name_unknown_version_or_command() {
         assert_eq!(decode_proposal(b""), Err(WireError::Empty));
         assert_eq!(
-            decode_proposal(b"\x08{}"),
-            Err(WireError::UnknownVersion { found: 8, known: 7 })
+            decode_proposal(b"\x09{}"),
+            Err(WireError::UnknownVersion { found: 9, known: 8 })
         );
         let read = |json: &str| decode_proposal(&[&[1], json.as_bytes()].concat()).expect_err("invalid entry");
         for json in [

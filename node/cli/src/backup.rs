@@ -119,7 +119,9 @@ pub(crate) async fn restore(
         facts: guideway_admin::node_info::node_info(config),
         identity: args.identity.clone(),
     };
+    let plain_services = backup.plain_services();
     let node = consensus::restore(&config.data_dir, backup, restoring).await?;
+    guideway_client::warn(&plain_services);
     membership::write_admin(config)?;
     Ok((node, header))
 }

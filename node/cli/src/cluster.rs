@@ -93,12 +93,7 @@ async fn finalize(args: FinalizeArgs) -> Result<(), Failure> {
         (false, false) => FinalizeMode::RefuseChanges,
         (false, true) => FinalizeMode::AcceptChanges,
     };
-    let Finalized {
-        from,
-        to,
-        changes,
-        plain_services,
-    } = node.finalize(mode).await?;
+    let Finalized { from, to, changes } = node.finalize(mode).await?;
     if to < level::CURRENT {
         let problem = "this node still runs an older release; run `guideway upgrade` on every node, and then finalize";
         return Err(guideway_consensus::LocalClientError::Failed(problem.to_owned()).into());
@@ -118,9 +113,5 @@ async fn finalize(args: FinalizeArgs) -> Result<(), Failure> {
         (false, false) => "These listeners and routes have changed:\n",
     };
     text.extend(changes.iter().map(|change| format!("{change}\n")));
-    if !plain_services.is_empty() {
-        text += "These services stay plain objects, and keep serving. To store one, write it as an ExposedService and apply that:\n";
-        text.extend(plain_services.iter().map(|service| format!("{service}\n")));
-    }
     print(&text)
 }

@@ -2,8 +2,6 @@
 
 mod defaults;
 
-use std::collections::BTreeSet;
-
 use guideway_client::list::matching;
 use guideway_client::{Client, RequestError, discovery};
 use guideway_resources::object::FieldValidation;
@@ -86,7 +84,6 @@ pub(super) async fn read(client: &Client, scope: Scope<'_>, with_parts: bool) ->
         may_list = true;
         entries.extend(objects.into_iter().map(|object| Entry::new(kind, object, scope)));
     }
-    remove_unstored_services(&mut entries);
     if let Some(error) = refusal.filter(|_| !may_list) {
         return Err(error);
     }
@@ -117,15 +114,6 @@ pub(super) async fn read(client: &Client, scope: Scope<'_>, with_parts: bool) ->
 fn is_part(object: &Value) -> bool {
     let mut owners = object["metadata"]["ownerReferences"].as_array().into_iter().flatten();
     object["metadata"]["labels"].get(parts::LABEL).is_some() && owners.any(|owner| owner["kind"] == "ExposedService")
-}
-
-/// Before the cluster is finalized, the API lists a service beside its parts, and those are what is stored.
-fn remove_unstored_services(entries: &mut Vec<Entry>) {
-    let plain = entries
-        .iter()
-        .filter(|entry| entry.kind == Kind::Gateway && entry.class != Class::Part);
-    let unstored = BTreeSet::from_iter(plain.filter_map(Entry::service).map(|name| name.map(str::to_owned)));
-    entries.retain(|entry| entry.kind != Kind::ExposedService || !unstored.contains(&entry.name().map(str::to_owned)));
 }
 
 /// A team can write neither quotas nor ExposurePolicies, so that of `guideway tenant create` vouches for the role binding of its name.

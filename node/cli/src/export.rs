@@ -1,7 +1,5 @@
 //! `guideway export`: the configuration as manifests, for version control.
 
-mod services;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -42,7 +40,9 @@ pub(super) async fn execute(client: &Client, args: &ExportArgs) -> Result<String
         warnings.extend(order_gateways(gateways, &addresses::visible(client).await?));
     }
     client::warn(&warnings);
-    Ok(manifest::yaml(&services::manifests(&entries))?)
+    Ok(manifest::yaml(&Vec::from_iter(
+        entries.iter().map(Entry::without_defaults),
+    ))?)
 }
 
 fn omissions(entries: &[Entry]) -> Vec<String> {

@@ -137,9 +137,6 @@ pub(super) struct ExposeArgs {
     /// Apply the change even if it is known to break a service, or the service awaits confirmation
     #[arg(long, help_heading = CHANGING)]
     force: bool,
-    /// Only for nodes of Guideway 0.6: overwrite fields that were changed by other means since the last `expose`
-    #[arg(long, help_heading = CHANGING)]
-    force_conflicts: bool,
     /// Return once the objects are written, and print no address
     #[arg(long, help_heading = CHANGING)]
     no_wait: bool,
@@ -215,8 +212,6 @@ pub(super) enum ExposeError {
     Yaml(#[from] YamlError),
     #[error("{0}")]
     Usage(String),
-    #[error("{message}\nNothing was changed. Use --force-conflicts to overwrite these fields.")]
-    Conflict { message: String },
     #[error("{problem}\nNothing was changed.")]
     Rejected { problem: String },
     #[error("{cause}\nThe service stays, and serves once this is resolved. To remove it, run `{delete}`.")]

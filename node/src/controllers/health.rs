@@ -19,7 +19,6 @@ use guideway_dataplane::DataPlane;
 use guideway_health::Prober;
 use guideway_plan::Incarnation;
 use guideway_plan::health::{CheckTarget, LocalHealth, Probe};
-use guideway_resources::level;
 use guideway_state::{Command, State};
 use tokio::sync::watch;
 
@@ -219,9 +218,7 @@ impl HealthTask {
         let mut votes = BTreeMap::new();
         if !self.consensus.is_witness() {
             votes = self.prober.votes();
-            if state.level() >= level::FULL_SERVERS {
-                votes.extend(self.prober.full());
-            }
+            votes.extend(self.prober.full());
         }
         state.health_report(self.consensus.node_id(), self.incarnation, &votes, is_up)
     }

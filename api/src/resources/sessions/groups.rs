@@ -2,7 +2,6 @@
 
 use guideway_plan::NodeId;
 use guideway_plan::session::{GroupField, GroupKey, GroupPage, GroupQuery, GroupRank, GroupSums};
-use guideway_resources::level;
 use guideway_state::State;
 use serde_json::Value;
 
@@ -54,7 +53,7 @@ pub(crate) async fn find(server: &Server, target: &Target, parameters: &Paramete
         limit: parameters.limit()?.unwrap_or(MAX_GROUPS).min(MAX_GROUPS),
         only: None,
     };
-    let (page, silent) = match selection.is_filter_only() && state.level() >= level::SESSION_GROUPS {
+    let (page, silent) = match selection.is_filter_only() {
         true => from_nodes(&*server.cluster, &query).await,
         false => from_list(&*server.cluster, &state, &query, selection.clone()).await,
     };

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use guideway_expose::Naming;
-use guideway_resources::{Kind, ObjectKey, level, parts};
+use guideway_resources::{Kind, ObjectKey, parts};
 use guideway_state::command::Fault;
 use guideway_state::serving::{self, ChangeEffect, Obstacle};
 use guideway_state::{Command, State};
@@ -70,9 +70,7 @@ impl Check {
     /// One line for each service.
     fn refusals(&self, before: &State, after: &State, effect: &ChangeEffect) -> Vec<String> {
         // Objects with a service's label that do not amount to one follow the rules of plain objects.
-        let is_bystander = |service: &ObjectKey| {
-            !self.named.contains(service) && (after.level() < level::STORED_SERVICES || after.get(service).is_some())
-        };
+        let is_bystander = |service: &ObjectKey| !self.named.contains(service) && after.get(service).is_some();
         let (mut lines, mut stopped) = (Vec::new(), Vec::new());
         for obstacle in serving::obstacles(before, after, effect) {
             if self.named.contains(&obstacle.service) {
@@ -116,10 +114,7 @@ impl Check {
 }
 
 /// The command, on the condition that no other write has come first and given it further faults.
-pub(super) fn guarded(state: &State, expected: Vec<Fault>, command: Command) -> Command {
-    if state.level() < level::CHECKED_CHANGES {
-        return command;
-    }
+pub(super) fn guarded(expected: Vec<Fault>, command: Command) -> Command {
     Command::Checked {
         expected,
         command: Box::new(command),

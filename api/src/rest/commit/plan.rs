@@ -7,8 +7,6 @@
 //! | the deletion of a service | its parts go too, with the policies, Drains and Bans that apply only to them |
 //! | a new service with the name of imported objects | it takes their place, and those that served only them go |
 //! | several objects with a service's label, which amount to one | that service is stored |
-//!
-//! Before the cluster is finalized no service is stored, so only its parts are proposed, and a write to a part is like any other.
 
 mod from_parts;
 mod imports;
@@ -21,7 +19,7 @@ use std::sync::Arc;
 use guideway_resources::meta::Uid;
 use guideway_resources::name::Name;
 use guideway_resources::resource::ExposedService;
-use guideway_resources::{Kind, Object, ObjectKey, level, parts};
+use guideway_resources::{Kind, Object, ObjectKey, parts};
 use guideway_state::command::Part;
 use guideway_state::{Command, State};
 use guideway_wire::change_set::ApplyResult;
@@ -41,7 +39,7 @@ pub(super) struct Step {
     pub(super) command: Command,
     pub(super) role: Role,
     pub(super) result: ApplyResult,
-    /// False if it changes nothing, if other steps carry it out, or if the cluster cannot store it yet.
+    /// False if it changes nothing, or if other steps carry it out.
     pub(super) is_proposed: bool,
 }
 
@@ -164,10 +162,6 @@ fn admission_warnings(state: &State, steps: &[Step]) -> Vec<String> {
 }
 
 impl Planner<'_> {
-    fn stores_services(&self) -> bool {
-        self.state.level() >= level::STORED_SERVICES
-    }
-
     fn complete_group(&mut self, key: &ObjectKey, group: &Group) -> Result<(), Status> {
         // Only the planner says who owns an object.
         for &place in &group.parts {
@@ -181,7 +175,6 @@ impl Planner<'_> {
         let result = match group.service.map(|place| self.requested[place].written().is_some()) {
             Some(false) => self.delete_service(key, place),
             Some(true) if !has_parts => self.write_service(key, place),
-            None if !self.stores_services() => Ok(()),
             // A client that creates objects one at a time, such as Terraform, must be able to delete them so.
             None if group.parts.len() == 1 && self.state.get(key).is_none() => Ok(()),
             Some(true) | None => self.write_parts(key, group, place),
@@ -208,9 +201,9 @@ impl Planner<'_> {
         self.places.get(key).map(|place| &self.requested[*place])
     }
 
-    /// The service before the writes, which need not be stored.
+    /// The service before the writes.
     fn service_before(&self, key: &ObjectKey) -> Option<Arc<ExposedService>> {
-        as_service(&*services::find(self.state, key)?).cloned()
+        as_service(self.state.get(key)?).cloned()
     }
 }
 
@@ -238,8 +231,8 @@ impl Step {
             return written.clone();
         }
         let key = self.key();
-        match services::find(before, &key) {
-            Some(stored) => stored.into_owned(),
+        match before.get(&key) {
+            Some(stored) => stored.clone(),
             None => Arc::new(named(&key)).into(),
         }
     }

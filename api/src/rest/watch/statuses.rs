@@ -1,7 +1,7 @@
 //! Lets a watch of ExposedServices follow their status, which changes without a new version of the object.
 //!
 //! It compares each service with what the client was last sent, at the interval of the computed kinds, and only if the state has
-//! changed. The same finds the changes to services that exist only as their parts.
+//! changed.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -17,7 +17,6 @@ use crate::http::blocking::blocking;
 use crate::http::status::Status;
 use crate::request::service_status;
 use crate::request::target::Target;
-use crate::rest::services;
 
 /// Services with their status.
 type Services = BTreeMap<ObjectKey, (Object, Value)>;
@@ -72,7 +71,6 @@ impl Statuses {
         for (key, now) in &current {
             match self.sent.get(key) {
                 Some(sent) if sent == now => {}
-                None if state.get(key).is_none() => events.push(("ADDED", now.0.clone())),
                 _ => events.push(("MODIFIED", now.0.clone())),
             }
         }
@@ -82,12 +80,11 @@ impl Statuses {
     }
 }
 
-fn selected(state: &Arc<State>, target: &Target, selector: &Selector) -> Services {
-    let state = services::with_unstored(state, target);
+fn selected(state: &State, target: &Target, selector: &Selector) -> Services {
     let all = state.list(Kind::ExposedService, target.namespace.as_deref(), None);
     let with_status = |service: &Object| {
         let key = service.key();
-        let status = json!(service_status::of(&state, &key));
+        let status = json!(service_status::of(state, &key));
         (key, (service.clone(), status))
     };
     all.filter(|service| selector.matches(service.meta()))

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use guideway_resources::{Kind, Object, ObjectKey, level, parts};
+use guideway_resources::{Kind, Object, parts};
 use guideway_state::command::Part;
 use guideway_state::{Command, Refusal, State};
 use guideway_wire::RawObject;
@@ -85,18 +85,13 @@ fn check_preconditions(state: &State, target: &Target, command: &Command) -> Res
             object, expected, uid, ..
         } => (object.key(), *expected, uid.as_ref()),
         Command::Delete { key, expected, uid } => (key.clone(), *expected, uid.as_ref()),
-        Command::Create { object, .. } if find(state, &object.key()).is_some() => {
+        Command::Create { object, .. } if state.get(&object.key()).is_some() => {
             return Err(refused(Refusal::AlreadyExists(object.key())));
         }
         _ => return Ok(None),
     };
-    let Some(before) = find(state, &key) else {
-        // The objects with a service's label can be deleted together, even if they do not amount to one.
-        let has_parts = key.kind == Kind::ExposedService && !state.parts_of(&key).is_empty();
-        return match command {
-            Command::Delete { .. } if has_parts => Ok(None),
-            _ => Err(refused(Refusal::NotFound(key))),
-        };
+    let Some(before) = state.get(&key).cloned() else {
+        return Err(refused(Refusal::NotFound(key)));
     };
     services::check_readable(state, target, &before)?;
     let actual = before.meta().resource_version;
@@ -104,13 +99,6 @@ fn check_preconditions(state: &State, target: &Target, command: &Command) -> Res
         return Err(refused(Refusal::Conflict { key, expected, actual }));
     }
     Ok(Some(before))
-}
-
-fn find(state: &State, key: &ObjectKey) -> Option<Object> {
-    match key.kind {
-        Kind::ExposedService => services::find(state, key).map(std::borrow::Cow::into_owned),
-        _ => state.get(key).cloned(),
-    }
 }
 
 /// The parts that a service has after a write to it.
@@ -131,7 +119,7 @@ async fn respond(
     let requested = written.done.iter().find(|done| done.role == Role::Requested);
     let first = written.done.iter().find(|done| done.role != Role::Leftover);
     let requested = requested.or(first).unwrap_or(&written.done[0]);
-    let mut object = requested.object.clone();
+    let object = requested.object.clone();
     let Some(service) = as_service(&requested.object) else {
         return Written {
             object,
@@ -142,11 +130,6 @@ async fn respond(
     let parts = kept_parts(&written);
     let mut status = ServiceStatus::default();
     if requested.result != ApplyResult::Deleted {
-        if state.level() < level::STORED_SERVICES
-            && let Ok(collapsed) = guideway_expose::collapse_unstored(&object.key(), &parts)
-        {
-            object = Arc::new(collapsed).into();
-        }
         if commit.dry_run {
             let expansion = guideway_expose::expand(service, commit.service.naming);
             let expanded = expansion.into_iter().flat_map(|expansion| expansion.parts);

@@ -1,6 +1,6 @@
 //! Finds the listeners and routes whose first packets the kernel forwards, and those of them that bypass the nodes' firewalls.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use guideway_plan::diagnosis::Cause;
 use guideway_plan::node::Protocol;
@@ -25,20 +25,6 @@ pub fn unfiltered_routes(state: &State, plan: &Plan) -> BTreeSet<RouteName> {
         .filter(|key| survival(state, key, ConditionStatus::True).is_some())
         .map(|key| route_name(&key))
         .collect()
-}
-
-/// The routes in mode Auto that may be forwarded from their first packet on, on a listener with an ACL. Each has that listener's ports.
-pub(crate) fn auto_routes_with_acl(plan: &Plan) -> BTreeMap<ObjectKey, BTreeSet<(u16, u16)>> {
-    let mut routes = BTreeMap::<ObjectKey, BTreeSet<_>>::new();
-    for listener in &plan.listeners {
-        if has_acl(listener)
-            && is_auto(listener)
-            && let Some(route) = forwardable_route(listener)
-        {
-            routes.entry(route).or_default().insert(listener.ports().into_inner());
-        }
-    }
-    routes
 }
 
 fn has_acl(listener: &Listener) -> bool {

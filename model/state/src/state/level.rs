@@ -8,7 +8,6 @@
 
 use std::sync::Arc;
 
-use guideway_plan::health::{CheckTarget, LocalHealth};
 use guideway_plan::node::NodeInfo;
 use guideway_resources::object::Object;
 use guideway_resources::settings::ForwardingMode;
@@ -52,8 +51,9 @@ impl State {
             Command::Create { .. } | Command::Replace { .. } | Command::Mirror(_) if self.level >= level::CURRENT => {
                 Ok(())
             }
-            Command::Authored { command, .. } | Command::Provisional { command, .. } => self.check_level(command),
-            Command::Checked { command, .. } if self.level >= level::CHECKED_CHANGES => self.check_level(command),
+            Command::Authored { command, .. }
+            | Command::Provisional { command, .. }
+            | Command::Checked { command, .. } => self.check_level(command),
             Command::Together(commands) => self.check_levels(commands),
             _ if command.level() > self.level.max(level::OLDEST) => Err(Refusal::LevelTooLow {
                 needed: command.level(),
@@ -135,17 +135,17 @@ impl Command {
             | Command::NodeDown { .. }
             | Command::RemoveNode { .. } => level::OLDEST,
             Command::Finalize { level } => *level,
-            Command::Authored { command, .. } | Command::Provisional { command, .. } => command.level(),
+            Command::Authored { command, .. }
+            | Command::Provisional { command, .. }
+            | Command::Checked { command, .. } => command.level(),
             Command::Together(commands) => commands.iter().map(Command::level).fold(level::PREVIOUS, u32::max),
             Command::Mirror(mirror) => mirror.put.iter().map(mirrored_level).fold(level::PREVIOUS, u32::max),
             Command::Create { object, .. } | Command::Replace { object, .. } => {
                 fields::level_of(object).max(level::PREVIOUS)
             }
-            Command::StoreServices(_) => level::STORED_SERVICES,
-            Command::Checked { command, .. } => command.level().max(level::CHECKED_CHANGES),
             Command::Delete { key, .. } => key.kind.level().max(level::PREVIOUS),
-            Command::ReportHealth { changes, .. } if changes.iter().any(says_full) => level::FULL_SERVERS,
             Command::JoinNode { .. }
+            | Command::StoreServices(_)
             | Command::CreateJoinToken { .. }
             | Command::RevokeJoinToken { .. }
             | Command::Admit { .. }
@@ -180,10 +180,6 @@ impl Command {
             | Command::ExpireSwitchover { .. } => level::PREVIOUS,
         }
     }
-}
-
-fn says_full((_, vote): &(CheckTarget, Option<LocalHealth>)) -> bool {
-    vote.as_ref().is_some_and(|vote| vote.full.is_some())
 }
 
 /// Kubernetes has accepted the object already, so it is held back only if older binaries would lose a part of it. They store a listener

@@ -36,22 +36,10 @@ impl State {
         self.get(key).and_then(parts::owner).unwrap_or_else(|| key.clone())
     }
 
-    /// The services of a namespace, or of all, whose label a Gateway has although they are not stored.
-    pub fn unstored_services(&self, namespace: Option<&str>) -> BTreeSet<ObjectKey> {
-        let labelled = self
-            .list(Kind::Gateway, namespace, None)
-            .filter_map(parts::labelled_service);
+    /// The services whose label a Gateway has although they are not stored.
+    pub fn unstored_services(&self) -> BTreeSet<ObjectKey> {
+        let labelled = self.list(Kind::Gateway, None, None).filter_map(parts::labelled_service);
         labelled.filter(|service| self.get(service).is_none()).collect()
-    }
-
-    /// A copy for reading that also has these services. No command may be applied to it.
-    #[must_use]
-    pub fn with_services(&self, services: impl IntoIterator<Item = Object>) -> State {
-        let mut copy = self.clone();
-        for service in services {
-            copy.objects.insert(service.key(), service);
-        }
-        copy
     }
 
     /// Gives a part the UID of its service, which is a new one if a rollback has restored both.

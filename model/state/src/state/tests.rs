@@ -8,7 +8,6 @@ mod drains;
 mod extended_checks;
 mod fair_reports;
 mod findings;
-mod firewall;
 mod health;
 mod holds;
 mod inheritance;

@@ -119,8 +119,8 @@ pub(super) async fn send(client: &Client, args: &ExposeArgs, dry_run: bool) -> R
             .filter_map(|(is_set, text)| is_set.then_some(text)),
     );
     let path = format!(
-        "{GROUP}/namespaces/{}/exposedservices/{}?nameFlags=true&force={}{query}",
-        args.namespace, args.name, args.force_conflicts
+        "{GROUP}/namespaces/{}/exposedservices/{}?nameFlags=true{query}",
+        args.namespace, args.name
     );
     let response = client.merge_patch(&path, &json!({ "spec": spec(args) })).await;
     let (service, warnings) = response.map_err(refusal)?;
@@ -167,7 +167,6 @@ fn refusal(error: RequestError) -> ExposeError {
                 false => ExposeError::Rejected { problem },
             }
         }
-        _ if error.is_field_conflict() => ExposeError::Conflict { message },
         _ if error.is_conflict() => ExposeError::Rejected { problem: message },
         _ => ExposeError::Request(error),
     }

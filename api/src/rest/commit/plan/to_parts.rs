@@ -59,37 +59,16 @@ impl Planner<'_> {
         }
         let mut steps = self.derived.get(&place).into_iter().flatten();
         let changes_part = steps.any(|step| step.result != ApplyResult::Unchanged);
-        let is_stored = self.stores_services();
         let step = &mut self.requested[place];
         if step.result != ApplyResult::Created && changes_part {
             step.result = ApplyResult::Configured;
-        } else if !is_stored && !changes_part {
-            step.result = ApplyResult::Unchanged;
         }
         Ok(())
     }
 
-    /// Adapts the command at `place` to a service that is not stored. Returns the metadata for the owner of its parts.
-    pub(super) fn prepare_service(&mut self, key: &ObjectKey, place: usize) -> Option<ObjectMeta> {
-        let (state, is_stored) = (self.state, self.stores_services());
-        let step = &mut self.requested[place];
-        let service = step.written()?.clone();
-        if !is_stored {
-            step.is_proposed = false;
-            let meta = service.meta();
-            let mut annotations = meta.annotations.keys();
-            if !meta.labels.is_empty()
-                || annotations.any(|name| !services::is_own_annotation(name) && name != Gateway::IPV4_ONLY)
-            {
-                let warning =
-                    "metadata: labels and annotations are not stored until you run `guideway cluster finalize`";
-                self.warnings.push(step.labelled(warning));
-            }
-            return None;
-        }
-        if state.get(key).is_none() && matches!(step.command, Command::Replace { .. }) {
-            step.command = put(state, service.clone());
-        }
+    /// The metadata of the service that is written at `place`, as the owner of its parts.
+    pub(super) fn prepare_service(&self, key: &ObjectKey, place: usize) -> Option<ObjectMeta> {
+        let (state, step) = (self.state, &self.requested[place]);
         let uid = match &step.command {
             Command::Create { uid, .. } => uid,
             _ => &state.get(key)?.meta().uid,
@@ -147,8 +126,8 @@ impl Planner<'_> {
             }
         }
         let step = self.derive(place, command, Role::Part(Arc::clone(service)));
-        // The version of a stored service covers its parts. Without one, each part's own version must.
-        step.is_proposed = step.result != ApplyResult::Unchanged || owner.is_none();
+        // The version of a service covers its parts.
+        step.is_proposed = step.result != ApplyResult::Unchanged;
         Ok(())
     }
 
@@ -182,7 +161,6 @@ impl Planner<'_> {
 
     /// Deletes the parts of the service whose deletion is at `place`. Those that the caller writes too become plain objects.
     pub(super) fn delete_service(&mut self, key: &ObjectKey, place: usize) -> Result<(), Status> {
-        self.requested[place].is_proposed = self.state.get(key).is_some();
         self.release_parts(key, place)
     }
 

@@ -323,20 +323,20 @@ fn corrupt_snapshot_is_rejected() {
     let text = String::from_utf8(whole[0].clone()).expect("JSON");
     for (from, to, expected) in [
         (
-            "\"version\":9",
-            "\"version\":10,\"more\":true",
-            "version 10, this binary reads up to version 9",
+            "\"version\":10",
+            "\"version\":11,\"more\":true",
+            "version 11, this binary reads up to version 10",
         ),
-        ("\"version\":9", "\"version\":2", "version 2, which no release wrote"),
+        ("\"version\":10", "\"version\":2", "version 2, which no release wrote"),
         (
-            "\"level\":12",
             "\"level\":13",
-            "level 13, this binary supports levels 6 to 12",
+            "\"level\":14",
+            "level 14, this binary supports levels 6 to 13",
         ),
         (
-            "\"level\":12",
+            "\"level\":13",
             "\"level\":5",
-            "level 5, this binary supports levels 6 to 12",
+            "level 5, this binary supports levels 6 to 13",
         ),
     ] {
         let mut records = whole.clone();

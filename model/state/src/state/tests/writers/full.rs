@@ -11,7 +11,6 @@ use serde_json::json;
 use super::{database, open, open_world, reference, server, vote, world};
 use crate::command::Command;
 use crate::fixture::{World, gateway, route, tcp};
-use crate::level_changes::level_changes;
 use crate::problems::{self, Severity};
 
 /// Reports that the first server is full, as the node would.
@@ -61,7 +60,7 @@ fn server_that_has_always_been_full_is_not_elected() {
 }
 
 #[test]
-fn finalizing_names_the_redis_check_and_keeps_its_writer() {
+fn finalizing_changes_the_redis_check_and_keeps_its_writer() {
     let mut world = World::at_level(level::FULL_SERVERS - 1);
     let mut redis = database();
     redis["spec"]["healthCheck"] = json!({"active": {"type": "Redis"}});
@@ -69,24 +68,7 @@ fn finalizing_names_the_redis_check_and_keeps_its_writer() {
     world.create(redis);
     world.create(route("r", "g", json!([reference("db", 1)])));
     vote(&mut world, 1, true);
-    let changed = |world: &World| {
-        let changes = level_changes(&world.state, level::FULL_SERVERS);
-        Vec::from_iter(changes.into_iter().map(|change| change.object))
-    };
-    assert_eq!(changed(&world), ["TCPRoute default/r"]);
-
     let target = world.state.check_targets().next().expect("a target").clone();
-    let full = LocalHealth {
-        full: Some("too many clients".to_owned()),
-        ..LocalHealth::undecided()
-    };
-    let report = Command::ReportHealth {
-        node: NodeId(1),
-        incarnation: Incarnation(1),
-        changes: vec![(target.clone(), Some(full))],
-    };
-    assert!(world.state.check_level(&report).is_err());
-
     world.apply(Command::Finalize {
         level: level::FULL_SERVERS,
     });
@@ -94,5 +76,4 @@ fn finalizing_names_the_redis_check_and_keeps_its_writer() {
     assert_eq!(open(&world), Some((server(1), 1)));
     vote(&mut world, 1, true);
     assert_eq!(open(&world), Some((server(1), 1)));
-    assert_eq!(changed(&world), [""; 0]);
 }
