@@ -40,7 +40,7 @@ use crate::session::{self, Reason};
 /// The longest wait for the peers' answers. It is longer than a silent peer needs to count as lost.
 const ANSWER_TIMEOUT: i64 = 5 * SECOND;
 /// The bit of a term by which a claim says that its node is about to close the flow. Packets do not take such a flow over.
-const CLOSING: u32 = 1 << 31;
+pub(crate) const CLOSING: u32 = 1 << 31;
 /// A packet on another CPU may still use an unlinked slot, but not for this long.
 const GRACE: i64 = SECOND / 10;
 

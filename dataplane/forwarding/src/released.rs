@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::abi::{Flow, Record, cookie, flag, mode};
 use crate::cookies;
+use crate::lifecycle::CLOSING;
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "a flat table")]
@@ -87,13 +88,13 @@ fn slot_layout_matches_the_release() {
     layout.extend(pairs.map(|(name, [client, endpoint])| format!("flag {name} {client:#x} {endpoint:#x}\n")));
     layout.extend(flags.map(|(name, bits)| format!("flag {name} {bits:#x}\n")));
     layout.extend(modes.map(|(name, value)| format!("mode {name} {value}\n")));
-    assert_eq!(layout + &records_and_cookies(), golden("0.6.0/formats/slot-layout.txt"));
+    assert_eq!(layout + &records_and_cookies(), golden("0.7.0/formats/slot-layout.txt"));
 }
 
 /// Any node must accept the SYN cookies of another.
 #[test]
 fn cookie_keys_match_the_release() {
-    assert_eq!(cookie_keys(), golden("0.6.0/formats/syn-cookie-keys.txt"));
+    assert_eq!(cookie_keys(), golden("0.7.0/formats/syn-cookie-keys.txt"));
 }
 
 fn records_and_cookies() -> String {
@@ -136,7 +137,7 @@ fn records_and_cookies() -> String {
         ("NO_SOCKET", flag::NO_SOCKET),
     ];
     layout.extend(later_flags.map(|(name, bits)| format!("flag {name} {bits:#x}\n")));
-    layout
+    layout + &format!("term CLOSING {CLOSING:#x}\n")
 }
 
 /// A line for the last second of an epoch and one for the first of the next: the time, the epoch and its key.

@@ -282,14 +282,6 @@ impl Node {
         node
     }
 
-    pub(crate) fn use_level_11_stream(&self) {
-        let own = cluster(self.id.0.try_into().expect("1 or 2"));
-        self.forwarder.set_cluster(Cluster {
-            has_level_11_stream: true,
-            ..own
-        });
-    }
-
     pub(crate) fn enter(&self) {
         self.namespace.enter();
     }

@@ -129,7 +129,7 @@ type Messages = BTreeMap<String, Vec<u8>>;
 
 pub(crate) fn golden(case: &str) -> Messages {
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../chaos-tests/released");
-    let text = std::fs::read_to_string(format!("{directory}/0.6.0/formats/forwarding.txt")).expect("a golden file");
+    let text = std::fs::read_to_string(format!("{directory}/0.7.0/formats/forwarding.txt")).expect("a golden file");
     let lines = text
         .lines()
         .filter_map(|line| line.strip_prefix(case)?.trim().split_once(' '));
@@ -179,7 +179,6 @@ impl Case {
     }
 
     fn serve(self, node: &Node) {
-        node.use_level_11_stream();
         let leases = self.leases(Duration::from_secs(3600));
         node.forwarder.set_writer_leases(|| leases);
         node.apply(&self.plan());
@@ -307,6 +306,10 @@ impl Case {
             assert_eq!(flows.len() % SLOT_BYTES, 0);
             (header.now, header.status.record_key) = (0, [0; 2]);
             header.next = header.next.map(|(_session, snapshot, _position)| (0, snapshot, 0));
+            let progress = header.progress.as_mut().expect("progress");
+            progress.merged.iter_mut().for_each(|(_, receipt)| *receipt = (0, 0));
+            // On a busy machine, the peer may have been silent for long enough to count as lost.
+            progress.gap = None;
             // The number of earlier changes depends on the sweeps.
             (header, flows.chunks(SLOT_BYTES).next_back().map(clear_slot))
         });
@@ -326,7 +329,7 @@ struct Normalized {
     responses: [(Header, Option<Vec<u8>>); 3],
 }
 
-/// The header of a stream response, as the release declares it.
+/// The header of a stream response and the progress after it, as the release declares them.
 #[derive(Debug, PartialEq, Deserialize)]
 struct Header {
     status: Status,
@@ -334,6 +337,17 @@ struct Header {
     floor: u64,
     next: Option<(u64, Option<u32>, u64)>,
     has_more: bool,
+    progress: Option<Progress>,
+}
+
+#[derive(Debug, PartialEq, Deserialize)]
+struct Progress {
+    /// Each peer with the session and the time of its receipt.
+    merged: Vec<(u32, (u64, i64))>,
+    gap: Option<(i64, i64)>,
+    is_retiring: bool,
+    is_inherited: bool,
+    begins_snapshot: bool,
 }
 
 #[derive(Debug, PartialEq, Deserialize)]
@@ -347,16 +361,19 @@ struct Status {
     addresses: Vec<IpAddr>,
 }
 
-/// The prefix of a response without failed Auto listeners and without connections: these two lists, whether it begins a snapshot between
-/// them, the cursor, and whether there is more.
-type Proxied = (Vec<()>, bool, Vec<()>, (u64, u64, Option<()>), bool);
+/// An update without proxied connections: whether it begins a snapshot, the changes, the cursor, and whether there is more.
+type Connections = (bool, Vec<()>, (u64, u64, Option<()>), bool);
+
+/// The rest of a message whose lists are empty: the labels, the connections, and then the sessions' IDs, the listeners in mode Auto with
+/// NAT, those that have failed, and the local endpoints.
+type Lists = (Vec<()>, Connections, [Vec<()>; 4]);
 
 /// The header of a response, and the flows that follow it.
 fn decode(response: &[u8]) -> (Header, &[u8]) {
-    let extended = response.strip_prefix(&[4]).expect("the prefix of version 4");
-    let (_, response) = postcard::take_from_bytes::<Proxied>(extended).expect("proxied connections");
-    let body = response.strip_prefix(&[1]).expect("stream version 1");
-    postcard::take_from_bytes(body).expect("a header")
+    let message = response.strip_prefix(&[5]).expect("stream version 5");
+    let (header, rest) = postcard::take_from_bytes(message).expect("a header");
+    let (_, flows) = postcard::take_from_bytes::<Lists>(rest).expect("empty lists");
+    (header, flows)
 }
 
 /// The table of a previous process, with one flow that has just begun.

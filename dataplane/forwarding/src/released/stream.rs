@@ -1,4 +1,4 @@
-//! The replication stream's responses with each prefix, and with flows that the proxy has handed over, match those of the last release.
+//! The replication stream's messages, with every field and with flows that the proxy has handed over, match those of the last release.
 //! `tests/released/handovers.rs` gives the same golden responses to the real program.
 
 use std::net::SocketAddr;
@@ -10,46 +10,78 @@ use guideway_accounting::handover::{Connection, HelloLabels, ProxiedConnection, 
 use guideway_plan::node::{BindAddress, Protocol, SocketKey};
 use guideway_plan::pin::PoolNumber;
 use guideway_plan::plan::{ListenerName, Why};
-use guideway_plan::session::LocalSessionId;
+use guideway_plan::session::{LocalSessionId, SessionUid};
 
 use crate::abi::{Flow, Mapping, flag};
 use crate::connections::SharedList;
-use crate::stream::{self, Cursor, Format, Header, Labels, Status};
+use crate::lifecycle::{Arrival, Progress, Receipt, Receipts};
+use crate::stream::{self, Cursor, Format, Header, Labels, Request, Status};
 use crate::{offsets, quic};
 
 const NOW: i64 = 1 << 40;
 
 #[test]
 fn responses_match_the_release() {
-    let golden = super::golden("0.6.0/formats/forwarding.txt");
     for response in responses() {
-        let prefix = format!("{} response ", response.case);
-        let hex = golden
-            .lines()
-            .find_map(|line| line.strip_prefix(&prefix))
-            .expect("a golden response");
-        let byte = |offset| u8::from_str_radix(&hex[offset..][..2], 16).expect("hexadecimal digits");
-        let bytes: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
+        let bytes = golden_message(response.case, "response");
         assert_eq!(response.encode(), bytes, "{}", response.case);
-        let stream::Response {
-            labels,
-            mut header,
-            flows,
-            ..
-        } = stream::Response::decode(&bytes).expect("a response");
-        assert_eq!(std::mem::take(&mut header.status.auto_failed), response.status.auto_nat);
-        assert_eq!(
-            (labels, header.status, flows),
-            (response.labels, response.status, response.flows)
-        );
+        let decoded = stream::Response::decode(&bytes).expect("a response");
+        assert_eq!(decoded.header.status, response.status);
+        assert_eq!(decoded.progress, Some(response.progress));
+        assert_eq!(decoded.labels, response.labels);
+        assert_eq!(decoded.flows, response.flows);
     }
+}
+
+#[test]
+fn request_matches_the_release() {
+    let bytes = golden_message("cursors", "request");
+    assert_eq!(request().encode(Format::Current), bytes);
+    assert_eq!(Request::decode(&bytes), Some((request(), Format::Current)));
 }
 
 /// The upgrade section `proxied-connections`.
 #[test]
 fn exported_connections_match_the_release() {
     let hex = String::from_iter(connections().lock().export().iter().map(|byte| format!("{byte:02x}")));
-    assert_eq!(hex + "\n", super::golden("0.6.0/formats/proxied-connections.txt"));
+    assert_eq!(hex + "\n", super::golden("0.7.0/formats/proxied-connections.txt"));
+}
+
+fn golden_message(case: &str, message: &str) -> Vec<u8> {
+    let golden = super::golden("0.7.0/formats/forwarding.txt");
+    let prefix = format!("{case} {message} ");
+    let hex = golden.lines().find_map(|line| line.strip_prefix(&prefix));
+    let hex = hex.expect("a golden message");
+    let byte = |offset| u8::from_str_radix(&hex[offset..][..2], 16).expect("hexadecimal digits");
+    (0..hex.len()).step_by(2).map(byte).collect()
+}
+
+/// From a reader in the middle of a snapshot.
+fn request() -> Request {
+    Request {
+        wants_flows: true,
+        flows: Some(Cursor {
+            session: 4,
+            snapshot: Some(4096),
+            position: 5,
+        }),
+        connections: Some(connections().lock().end()),
+    }
+}
+
+/// Of a node that has merged the changes of node 2, and has lost node 3.
+fn receipts() -> Receipts {
+    let mut receipts = Receipts::default();
+    let arrival = Arrival {
+        peer: 2,
+        progress: Some(&Progress::default()),
+        receipt: Some(Receipt { session: 6, time: 7 }),
+        offset: 0,
+        previous: None,
+    };
+    receipts.note(arrival, (1, 4), NOW);
+    receipts.note_loss(3, NOW / 2, NOW);
+    receipts
 }
 
 /// One proxied connection on a floating address.
@@ -70,16 +102,14 @@ struct Response {
     case: &'static str,
     labels: Labels,
     status: Status,
+    progress: Progress,
     flows: Vec<Flow>,
 }
 
 impl Response {
     fn encode(&self) -> Vec<u8> {
         let header = Header {
-            status: Status {
-                auto_failed: self.status.auto_nat.clone(),
-                ..self.status.clone()
-            },
+            status: self.status.clone(),
             now: NOW,
             floor: 3,
             next: Some(Cursor {
@@ -91,17 +121,17 @@ impl Response {
         };
         let response = stream::Response {
             header,
-            progress: None,
+            progress: Some(self.progress.clone()),
             labels: self.labels.clone(),
             connections: connections().lock().read(None),
             flows: self.flows.clone(),
         };
-        response.encode(Format::Level11)
+        response.encode(Format::Current)
     }
 }
 
-/// From node 1 of `tests/bed.rs`: with labels and Auto listeners, with the latter, and twice with neither.
-fn responses() -> [Response; 4] {
+/// From node 1 of `tests/bed.rs`: with labels and Auto listeners, with the latter, twice with neither, and with each kind of progress.
+fn responses() -> [Response; 7] {
     let plain = Status {
         is_running: true,
         has_table: true,
@@ -115,6 +145,7 @@ fn responses() -> [Response; 4] {
     let socket = connection.labels.socket;
     let auto = Status {
         auto_nat: [(socket, None), (socket, Some(PoolNumber(300)))].into(),
+        auto_failed: [(socket, Some(PoolNumber(301)))].into(),
         local_endpoints: [(host(1, 8080), true), (host(1, 8081), false)].into(),
         ..plain.clone()
     };
@@ -133,18 +164,33 @@ fn responses() -> [Response; 4] {
     let tuple = quic::client_tuples(&path).nth(1).expect("the tuple of a further flow");
     let quic = quic::mapping(&path, tuple, host(201, 20_000), Duration::from_secs(600), 9);
     let labels = vec![(spliced.id, Arc::new(connection.labels))];
-    [
-        ("handed-over", labels, auto.clone(), vec![flow(spliced)]),
-        ("auto", Vec::new(), auto, Vec::new()),
-        ("quic", Vec::new(), plain.clone(), vec![flow(quic)]),
-        ("handshake-difference", Vec::new(), plain, vec![flow(with_difference)]),
-    ]
-    .map(|(case, labels, status, flows)| Response {
+    let response = |case, status: &Status, flows| Response {
         case,
-        labels,
-        status,
+        labels: Labels::new(),
+        status: status.clone(),
+        progress: Progress::default(),
         flows,
-    })
+    };
+    let with_progress = |case, progress| Response {
+        progress,
+        ..response(case, &plain, Vec::new())
+    };
+    let mut retiring = receipts();
+    retiring.is_retiring = true;
+    let mut inherited = receipts();
+    inherited.is_inherited = true;
+    [
+        Response {
+            labels,
+            ..response("handed-over", &auto, vec![flow(spliced)])
+        },
+        response("auto", &auto, Vec::new()),
+        response("quic", &plain, vec![flow(quic)]),
+        response("handshake-difference", &plain, vec![flow(with_difference)]),
+        with_progress("begins-snapshot", receipts().progress(true)),
+        with_progress("retiring", retiring.progress(false)),
+        with_progress("inherited", inherited.progress(false)),
+    ]
 }
 
 fn host(number: u8, port: u16) -> SocketAddr {
@@ -176,7 +222,7 @@ fn connection() -> Connection {
         listener: "main".into(),
     };
     let labels = SessionLabels {
-        uid: guideway_plan::session::SessionUid::default(),
+        uid: SessionUid(0x0123_4567_89ab_cdef),
         socket: SocketKey {
             protocol: Protocol::Tcp,
             address: BindAddress::Exactly(host(100, 0).ip()),

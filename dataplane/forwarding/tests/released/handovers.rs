@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use guideway_plan::node::Protocol;
 use guideway_plan::plan::ClientSettings;
-use guideway_plan::session::{LocalSessionId, SessionRow};
+use guideway_plan::session::{LocalSessionId, SessionRow, SessionUid};
 use guideway_plan::values::ForwardingMode;
 
 use super::{AUTHENTICATED, MAC, Messages, SLOT_BYTES, Status, decode, flow_table, golden, receive};
@@ -15,6 +15,10 @@ use crate::bed::{Node, host, mode, plan, pool, socket, until};
 /// The section `forwarding-keys` as the release declares it: the version, the own key with its sequence number, and the peers that
 /// are not connected.
 type Keys = (u8, Option<([u64; 2], u64)>, Vec<(u64, Status)>);
+
+/// The IDs of the session and of the flow of the case `handed-over`.
+const SESSION_UID: SessionUid = SessionUid(0x0123_4567_89ab_cdef);
+const FLOW_ID: u64 = 0x1122_3344_5551_7689;
 
 /// The offsets of sequence numbers and timestamps, and the window scales, are in the mappings.
 #[test]
@@ -41,27 +45,25 @@ fn released_flows_are_translated_alike() {
 fn released_labels_name_a_replicated_session() {
     let (golden, node) = (golden("handed-over"), serve(Node::start(2, 4096), Protocol::Tcp));
     receive(&node, &golden["response"]);
-    labeled_session(&node, &golden);
+    assert_eq!(labeled_session(&node, &golden).uid, SESSION_UID);
 }
 
-/// The section `forwarding-labels`.
+/// The section `forwarding-labels`. A session that is older than the IDs has its flow's.
 #[test]
 fn released_labels_are_inherited() {
-    let (golden, node) = (golden("handed-over"), Node::start(1, 4096));
-    let slot = golden["response"].last_chunk::<SLOT_BYTES>().expect("a flow");
-    let section = &self::golden("nat-tcp-ipv4")["handover"];
-    (node.forwarder.take_over(section, Some(flow_table(slot)))).expect("a supported format");
-    let node = serve(node, Protocol::Tcp);
-    node.forwarder.import_labels(&golden["labels"]);
-    node.forwarder.activate();
+    let golden = golden("handed-over");
     let id = LocalSessionId {
         protocol: Protocol::Tcp,
         worker: 1,
         index: 2,
         generation: 3,
     };
-    assert_eq!(labeled_session(&node, &golden).id, id);
-    assert_eq!(node.forwarder.export_labels(), golden["labels"]);
+    for (section, uid) in [("labels", SESSION_UID), ("labels-without-uid", SessionUid(FLOW_ID))] {
+        let node = inherit_labels(&golden, &golden[section]);
+        let session = labeled_session(&node, &golden);
+        assert_eq!((session.id, session.uid), (id, uid), "{section}");
+        assert_eq!(node.forwarder.export_labels(), golden[section], "{section}");
+    }
 }
 
 /// The section `forwarding` has the prefix of version 2 if a peer's status has it.
@@ -75,6 +77,15 @@ fn released_auto_listeners_are_handed_over() {
         .take_over(&golden["handover"], None)
         .expect("a supported format");
     assert_eq!(new.forwarder.export().expect("an export").0, golden["handover"]);
+}
+
+/// The node's own listeners with NAT follow those of its peers.
+#[test]
+fn released_own_auto_listeners_are_handed_over() {
+    let section = &golden("auto")["handover-with-own"];
+    let node = Node::start(2, 4096);
+    node.forwarder.take_over(section, None).expect("a supported format");
+    assert_eq!(node.forwarder.export().expect("an export").0, *section);
 }
 
 #[test]
@@ -115,6 +126,18 @@ fn labeled_session(node: &Node, golden: &Messages) -> SessionRow {
         (([203, 0, 113, 7], 40_000).into(), Some("shop.test"), Some("h2"))
     );
     session
+}
+
+/// Node 1 after an upgrade with the flow of the case `handed-over`.
+fn inherit_labels(golden: &Messages, labels: &[u8]) -> Node {
+    let node = Node::start(1, 4096);
+    let slot = golden["response"].last_chunk::<SLOT_BYTES>().expect("a flow");
+    let section = &self::golden("nat-tcp-ipv4")["handover"];
+    (node.forwarder.take_over(section, Some(flow_table(slot)))).expect("a supported format");
+    let node = serve(node, Protocol::Tcp);
+    node.forwarder.import_labels(labels);
+    node.forwarder.activate();
+    node
 }
 
 /// Node 1 after an upgrade during which it could not reach node 2.
