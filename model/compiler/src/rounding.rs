@@ -100,6 +100,35 @@ mod tests {
         }
     }
 
+    /// The weights are replicated state, and all nodes must build the same tables from them.
+    #[test]
+    fn corrected_weights_are_those_of_cluster_level_12() {
+        let cases: [&[(usize, u64)]; 6] = [
+            &[(5000, 1), (10, 49_500)],
+            &[(5000, 117), (5000, 14)],
+            &[(3, 7), (2000, 1), (1, 2), (40, 0), (700, 900), (2000, 1)],
+            &[(4000, 1), (2, u64::MAX)],
+            // The first is just within the tolerance.
+            &[(17, 1), (1, 1_000_000_000)],
+            &[(18, 1), (1, 1_000_000_000)],
+        ];
+        let digest = |groups: &[(usize, u64)]| {
+            let mut list = list(groups);
+            correct(&mut list);
+            let bytes = list.iter().flat_map(|weighted| weighted.weight.to_le_bytes());
+            hash(SEED, &Vec::from_iter(bytes))
+        };
+        let expected = [
+            0x2922_8917_1dd8_0271,
+            0x4933_19df_ca3f_1789,
+            0x2d52_74b6_d4d6_117a,
+            0x67c0_7508_95ea_9a85,
+            0xe1a3_3b43_864d_0319,
+            0x61c6_c1e1_890c_1fb8,
+        ];
+        assert_eq!(cases.map(digest), expected);
+    }
+
     #[test]
     fn list_that_a_table_follows_closely_is_unchanged() {
         for groups in [&[(10_000, 3)][..], &[(1000, 100), (5, 10)], &[(3, 1), (100, 1_000_000)]] {
