@@ -155,7 +155,7 @@ pub struct SocketState {
 /// The names of a session that was handed over. They are replicated with its flow, so changing a field changes the replication stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionLabels {
-    /// Its ID in the cluster. The formats of cluster level 11 have no room for it, so it travels beside the labels.
+    /// Its ID in the cluster. In the replication stream and in an upgrade, it travels beside the labels.
     #[serde(skip)]
     pub uid: guideway_plan::session::SessionUid,
     /// Its listener's socket, with the first port of a range.

@@ -41,6 +41,7 @@ mod tickles;
 mod traces;
 mod transfers;
 mod transparent;
+mod upgrade_sections;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

@@ -36,7 +36,7 @@ use crate::kernel::{LoadError, Slots, TestRun};
 use crate::problem::{HostProblem, ProbeResults};
 use crate::session::{Observer, Reason};
 use crate::settings::{Cluster, Config};
-use crate::stream::Format;
+use crate::stream;
 
 /// Forwards the plan's NAT and DirectReturn listeners, and gives proxied connections their second chance. It needs no privileges
 /// until there is a floating address or a forwarded listener. Dropping it removes the program from the interfaces.
@@ -415,7 +415,7 @@ impl Forwarder {
 
     /// Whether a peer's message is a request of the replication stream.
     pub fn is_request(message: &[u8]) -> bool {
-        Format::of_request(message).is_some()
+        stream::is_request(message)
     }
 
     /// The next request to a peer; `None` while the program is not loaded. One request to a peer may be under way at a time.

@@ -48,8 +48,6 @@ pub struct Cluster {
     pub has_leader: bool,
     /// Whether a listener in mode Auto that has an ACL bypasses the node's firewall, as it does at cluster level 11.
     pub acl_replaces_firewall: bool,
-    /// Whether the replication stream has the format of cluster level 11, without receipts.
-    pub has_level_11_stream: bool,
 }
 
 /// Another member.

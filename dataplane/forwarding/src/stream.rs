@@ -4,13 +4,12 @@
 //! state, so applying one twice does no harm. The stream repairs lost records, carries counters and deletions, and distributes the keys
 //! of the records. Its transport must be authenticated and confidential.
 
-pub(crate) mod level_11;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use guideway_accounting::handover::SessionLabels;
+use guideway_plan::session::SessionUid;
 use serde::{Deserialize, Serialize};
 
 use crate::abi::Flow;
@@ -37,12 +36,6 @@ pub(crate) struct Cursor {
     pub(crate) position: u64,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Format {
-    Level11,
-    Current,
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Request {
     pub(crate) wants_flows: bool,
@@ -50,7 +43,7 @@ pub(crate) struct Request {
     pub(crate) connections: Option<connections::Cursor>,
 }
 
-/// A node's status, sent in every response. The sections of an upgrade have it without the skipped fields.
+/// A node's status, sent in every response. The skipped fields travel beside it, there and in the sections of an upgrade.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Status {
     /// Whether its program is attached.
@@ -108,80 +101,79 @@ pub(crate) struct Header {
     pub(crate) has_more: bool,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug)]
 pub(crate) struct Response {
     pub(crate) header: Header,
-    /// `None` at cluster level 11.
-    pub(crate) progress: Option<Progress>,
+    pub(crate) progress: Progress,
     pub(crate) labels: Labels,
     pub(crate) connections: connections::Update,
-    /// They follow the message as they are in the table.
-    #[serde(skip)]
     pub(crate) flows: Vec<Flow>,
 }
 
-impl Format {
-    /// `None` if the message is no request of the stream.
-    pub(crate) fn of_request(bytes: &[u8]) -> Option<Format> {
-        match *bytes.first()? {
-            VERSION => Some(Format::Current),
-            level_11::VERSION => Some(Format::Level11),
-            _ => None,
-        }
-    }
+/// A [`Response`] as it is sent. The flows follow it as they are in the table.
+#[derive(Serialize, Deserialize)]
+struct Message {
+    header: Header,
+    /// The format has the tag of an option. A message without progress is refused.
+    progress: Option<Progress>,
+    labels: Labels,
+    connections: connections::Update,
+    /// In the order of the labels.
+    uids: Vec<SessionUid>,
+    auto_nat: BTreeSet<AutoKey>,
+    auto_failed: BTreeSet<AutoKey>,
+    local_endpoints: BTreeMap<SocketAddr, bool>,
+}
+
+/// Whether a peer's request belongs to the stream.
+pub(crate) fn is_request(bytes: &[u8]) -> bool {
+    bytes.first() == Some(&VERSION)
 }
 
 impl Request {
-    pub(crate) fn encode(&self, format: Format) -> Vec<u8> {
-        match format {
-            Format::Level11 => level_11::encode_request(self),
-            Format::Current => postcard::to_extend(self, vec![VERSION]).unwrap_or_default(),
-        }
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        postcard::to_extend(self, vec![VERSION]).unwrap_or_default()
     }
 
-    /// The response must have the same format.
-    pub(crate) fn decode(bytes: &[u8]) -> Option<(Request, Format)> {
-        let format = Format::of_request(bytes)?;
-        let request = match format {
-            Format::Level11 => level_11::decode_request(bytes)?,
-            Format::Current => postcard::from_bytes(bytes.get(1..)?).ok()?,
-        };
-        Some((request, format))
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Request> {
+        postcard::from_bytes(bytes.strip_prefix(&[VERSION])?).ok()
     }
 }
 
 impl Response {
-    pub(crate) fn encode(self, format: Format) -> Vec<u8> {
-        if format == Format::Level11 {
-            return level_11::encode_response(self);
-        }
-        let status = &self.header.status;
-        let uids = Vec::from_iter(self.labels.iter().map(|(_, labels)| labels.uid));
-        let message = (
-            &self,
-            uids,
-            &status.auto_nat,
-            &status.auto_failed,
-            &status.local_endpoints,
-        );
+    pub(crate) fn encode(mut self) -> Vec<u8> {
+        let status = &mut self.header.status;
+        let message = Message {
+            uids: self.labels.iter().map(|(_, labels)| labels.uid).collect(),
+            auto_nat: std::mem::take(&mut status.auto_nat),
+            auto_failed: std::mem::take(&mut status.auto_failed),
+            local_endpoints: std::mem::take(&mut status.local_endpoints),
+            header: self.header,
+            progress: Some(self.progress),
+            labels: self.labels,
+            connections: self.connections,
+        };
         let mut bytes = postcard::to_extend(&message, vec![VERSION]).unwrap_or_default();
         bytes.extend_from_slice(bytemuck::cast_slice(&self.flows));
         bytes
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Response> {
-        let Some(bytes) = bytes.strip_prefix(&[VERSION]) else {
-            return level_11::decode_response(bytes);
-        };
-        let ((mut response, uids, auto_nat, auto_failed, local_endpoints), rest): ((Response, Vec<_>, _, _, _), _) =
-            postcard::take_from_bytes(bytes).ok()?;
-        for ((_, labels), uid) in response.labels.iter_mut().zip(uids) {
+        let (mut message, flows) = postcard::take_from_bytes::<Message>(bytes.strip_prefix(&[VERSION])?).ok()?;
+        for ((_, labels), uid) in message.labels.iter_mut().zip(message.uids) {
             Arc::make_mut(labels).uid = uid;
         }
-        let status = &mut response.header.status;
-        (status.auto_nat, status.auto_failed, status.local_endpoints) = (auto_nat, auto_failed, local_endpoints);
-        response.flows = read_flows(rest)?;
-        Some(response)
+        let status = &mut message.header.status;
+        status.auto_nat = message.auto_nat;
+        status.auto_failed = message.auto_failed;
+        status.local_endpoints = message.local_endpoints;
+        Some(Response {
+            header: message.header,
+            progress: message.progress?,
+            labels: message.labels,
+            connections: message.connections,
+            flows: read_flows(flows)?,
+        })
     }
 }
 
@@ -199,7 +191,7 @@ mod tests {
     use crate::connections::SharedList;
 
     #[test]
-    fn messages_survive_both_formats_and_damaged_ones_are_refused() {
+    fn messages_survive_encoding_and_damaged_ones_are_refused() {
         let socket = SocketKey {
             protocol: Protocol::Tcp,
             address: BindAddress::Exactly([192, 0, 2, 1].into()),
@@ -217,27 +209,24 @@ mod tests {
             local_endpoints: [(([192, 0, 2, 1], 80).into(), true)].into(),
             ..Status::default()
         };
-        for format in [Format::Level11, Format::Current] {
-            assert_eq!(Request::decode(&request.encode(format)), Some((request, format)));
-            let response = Response {
-                header: Header {
-                    status: status.clone(),
-                    now: 1,
-                    floor: 2,
-                    next: None,
-                    has_more: false,
-                },
-                progress: Some(Progress::default()),
-                labels: Labels::new(),
-                connections: list.lock().read(None),
-                flows: vec![Flow::default()],
-            };
-            let bytes = response.encode(format);
-            let decoded = Response::decode(&bytes).expect("valid");
-            assert_eq!((&decoded.header.status, decoded.flows.len()), (&status, 1));
-            assert_eq!(decoded.progress.is_some(), format == Format::Current);
-            assert!(Response::decode(&bytes[..bytes.len() - 1]).is_none());
-        }
+        assert_eq!(Request::decode(&request.encode()), Some(request));
+        let response = Response {
+            header: Header {
+                status: status.clone(),
+                now: 1,
+                floor: 2,
+                next: None,
+                has_more: false,
+            },
+            progress: Progress::default(),
+            labels: Labels::new(),
+            connections: list.lock().read(None),
+            flows: vec![Flow::default()],
+        };
+        let bytes = response.encode();
+        let decoded = Response::decode(&bytes).expect("valid");
+        assert_eq!((&decoded.header.status, decoded.flows.len()), (&status, 1));
+        assert!(Response::decode(&bytes[..bytes.len() - 1]).is_none());
         assert!(Request::decode(b"{}").is_none());
     }
 }

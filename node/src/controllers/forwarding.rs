@@ -98,7 +98,6 @@ pub(crate) fn cluster(state: &State, node: NodeId, view: &View, resolved: &BTree
         is_liveness_confirmed: false,
         has_leader: false,
         acl_replaces_firewall: state.level() < guideway_resources::level::FIREWALL_BESIDE_ACL,
-        has_level_11_stream: state.level() < guideway_resources::level::FLOW_RECEIPTS,
     }
 }
 

@@ -8,8 +8,8 @@ use guideway_plan::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::peers::Peer;
-use super::{Engine, Inputs, Program};
-use crate::stream::{Status, level_11};
+use super::{Engine, Inputs, Program, upgrade_sections};
+use crate::stream::Status;
 
 /// More records than the previous process sends until it is replaced. Under one key no sequence number may repeat.
 const SEQUENCE_GAP: u64 = 1 << 32;
@@ -28,7 +28,7 @@ struct Keys {
 
 /// Whether the process that exported these keys has loaded the program.
 pub(crate) fn exporter_has_program(bytes: &[u8]) -> bool {
-    level_11::decode::<Keys>(bytes).is_some_and(|(keys, _)| keys.own.is_some())
+    upgrade_sections::decode::<Keys>(bytes).is_some_and(|keys| keys.own.is_some())
 }
 
 impl Engine {
@@ -39,11 +39,11 @@ impl Engine {
         });
         let disconnected = (self.inputs.disconnected()).map(|(node, peer)| (node, peer.status.clone()));
         let disconnected = disconnected.collect();
-        level_11::encode(&Keys { own, disconnected }, &[])
+        upgrade_sections::encode(&Keys { own, disconnected })
     }
 
     pub(crate) fn import_keys(&mut self, bytes: &[u8]) {
-        let Some((keys, _)) = level_11::decode::<Keys>(bytes) else {
+        let Some(keys) = upgrade_sections::decode::<Keys>(bytes) else {
             return;
         };
         self.inherited_key = keys.own;

@@ -11,13 +11,13 @@ use super::liveness::Liveness;
 use super::peer_clock::{Exchange, PeerClock};
 use super::peer_probes::{Path, PathState};
 use super::transfers::{Pulled, Transfer};
-use super::{Engine, Inputs, PeerProbes, Program, Routes, Running, now, number};
+use super::{Engine, Inputs, PeerProbes, Program, Routes, Running, now, number, upgrade_sections};
 use crate::abi::{self, Flow, Hop, MAX_PEERS};
 use crate::cluster_limits::ClusterShare;
 use crate::connections::Replica;
 use crate::lifecycle::{Arrival, Origin, Receipt, Receipts};
 use crate::lifetime::SECOND;
-use crate::stream::{Cursor, Format, Header, Labels, Request, Response, Status, level_11};
+use crate::stream::{Cursor, Header, Labels, Request, Response, Status};
 
 /// A peer that has not answered for this long is lost; one that the cluster holds for dead, after the shorter time.
 const LOST: i64 = 3 * SECOND;
@@ -119,22 +119,22 @@ impl Inputs {
     /// This node's own listeners with NAT follow the peers' as one more extension.
     pub(crate) fn export(&self) -> Vec<u8> {
         let peers: Vec<(NodeId, &Status)> = self.connected().collect();
-        let message = level_11::encode(&(&self.local, &peers), &[]);
+        let message = upgrade_sections::encode(&(&self.local, &peers));
         let own = (!self.auto.nat.is_empty()).then(|| Status {
             auto_nat: self.auto.nat.clone(),
             ..Status::default()
         });
-        level_11::with_auto(message, peers.iter().map(|(_, status)| *status).chain(&own))
+        upgrade_sections::with_extensions(message, peers.iter().map(|(_, status)| *status).chain(&own))
     }
 
     pub(crate) fn import(&mut self, bytes: &[u8]) -> Option<()> {
-        let (sets, message) = level_11::split_auto(bytes)?;
-        let ((local, mut peers), _) = level_11::decode::<(_, Vec<(NodeId, Status)>)>(message)?;
-        let mut sets = sets.into_iter();
+        let (extensions, message) = upgrade_sections::split_extensions(bytes)?;
+        let (local, mut peers) = upgrade_sections::decode::<(_, Vec<(NodeId, Status)>)>(message)?;
+        let mut extensions = extensions.into_iter();
         for (_, status) in &mut peers {
-            (status.auto_nat, status.local_endpoints) = sets.next().unwrap_or_default();
+            (status.auto_nat, status.local_endpoints) = extensions.next().unwrap_or_default();
         }
-        (self.local, self.auto.nat) = (local, sets.next().unwrap_or_default().0);
+        (self.local, self.auto.nat) = (local, extensions.next().unwrap_or_default().0);
         let peer = |status| Peer {
             status,
             answered: Some(now()),
@@ -224,17 +224,12 @@ impl Engine {
             flows: peer.and_then(|peer| peer.cursor),
             connections: peer.and_then(|peer| peer.connections.cursor),
         };
-        let format = if self.inputs.cluster.has_level_11_stream {
-            Format::Level11
-        } else {
-            Format::Current
-        };
-        Some((running.flows.stream.session, request.encode(format)))
+        Some((running.flows.stream.session, request.encode()))
     }
 
     /// Whether the response to a request would have no flows or connections.
     pub(crate) fn is_up_to_date(&self, request: &[u8]) -> bool {
-        let (Some((request, _)), Some(running)) = (Request::decode(request), &self.running) else {
+        let (Some(request), Some(running)) = (Request::decode(request), &self.running) else {
             return true;
         };
         let end = Cursor {
@@ -248,7 +243,7 @@ impl Engine {
     }
 
     pub(crate) fn answer(&mut self, request: &[u8]) -> Option<Vec<u8>> {
-        let (request, format) = Request::decode(request)?;
+        let request = Request::decode(request)?;
         let mut header = Header {
             status: Status::default(),
             now: now(),
@@ -271,12 +266,12 @@ impl Engine {
         }
         let response = Response {
             header,
-            progress: Some(self.inputs.receipts.progress(begins_snapshot)),
+            progress: self.inputs.receipts.progress(begins_snapshot),
             labels,
             connections: self.inputs.connections.lock().read(request.connections),
             flows,
         };
-        Some(response.encode(format))
+        Some(response.encode())
     }
 
     /// Takes the response to a request that was sent at `asked`; `None` if it failed. Returns whether to ask again at once.
@@ -320,7 +315,7 @@ impl Engine {
         let is_new_table = session_of(peer.cursor) != session_of(header.next);
         let arrival = Arrival {
             peer: number(node),
-            progress: progress.as_ref(),
+            progress: &progress,
             receipt,
             offset,
             previous: peer.cursor.and(peer.answered).map(|answered| (answered, is_new_table)),

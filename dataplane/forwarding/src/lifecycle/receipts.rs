@@ -43,8 +43,7 @@ pub(crate) struct Progress {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Arrival<'a> {
     pub(crate) peer: u32,
-    /// `None` at cluster level 11.
-    pub(crate) progress: Option<&'a Progress>,
+    pub(crate) progress: &'a Progress,
     /// `None` if the peer has further changes.
     pub(crate) receipt: Option<Receipt>,
     /// Turns the peer's times into this node's.
@@ -92,16 +91,16 @@ impl Receipts {
     pub(crate) fn note(&mut self, arrival: Arrival<'_>, (own, session): (u32, u64), now: i64) {
         let progress = arrival.progress;
         if let Some((answered, is_new_table)) = arrival.previous {
-            let has_lost_changes = match progress {
-                Some(progress) if is_new_table => !progress.is_inherited,
-                Some(progress) => progress.begins_snapshot,
-                None => is_new_table,
+            let has_lost_changes = if is_new_table {
+                !progress.is_inherited
+            } else {
+                progress.begins_snapshot
             };
             if has_lost_changes {
                 self.note_loss(arrival.peer, answered, now);
             }
         }
-        if let Some(gap) = progress.and_then(|progress| progress.gap) {
+        if let Some(gap) = progress.gap {
             let [began, noticed] = [gap.began, gap.noticed].map(|time| time.saturating_add(arrival.offset));
             // Both nodes may have noticed the same.
             if self.gap.is_none_or(|own| noticed > own.noticed + SECOND) {
@@ -109,12 +108,7 @@ impl Receipts {
             }
         }
         let state = self.peers.entry(arrival.peer).or_default();
-        state.is_retiring = progress.is_some_and(|progress| progress.is_retiring);
-        let Some(progress) = progress else {
-            // It gives no receipts, so nothing waits for one.
-            state.confirmed = Some(i64::MAX);
-            return;
-        };
+        state.is_retiring = progress.is_retiring;
         if arrival.receipt.is_some() {
             let mut merged = progress.merged.iter();
             let receipt = merged.find(|(node, receipt)| (*node, receipt.session) == (own, session));

@@ -15,7 +15,7 @@ use guideway_plan::session::{LocalSessionId, SessionUid};
 use crate::abi::{Flow, Mapping, flag};
 use crate::connections::SharedList;
 use crate::lifecycle::{Arrival, Progress, Receipt, Receipts};
-use crate::stream::{self, Cursor, Format, Header, Labels, Request, Status};
+use crate::stream::{self, Cursor, Header, Labels, Request, Status};
 use crate::{offsets, quic};
 
 const NOW: i64 = 1 << 40;
@@ -27,7 +27,7 @@ fn responses_match_the_release() {
         assert_eq!(response.encode(), bytes, "{}", response.case);
         let decoded = stream::Response::decode(&bytes).expect("a response");
         assert_eq!(decoded.header.status, response.status);
-        assert_eq!(decoded.progress, Some(response.progress));
+        assert_eq!(decoded.progress, response.progress);
         assert_eq!(decoded.labels, response.labels);
         assert_eq!(decoded.flows, response.flows);
     }
@@ -36,8 +36,8 @@ fn responses_match_the_release() {
 #[test]
 fn request_matches_the_release() {
     let bytes = golden_message("cursors", "request");
-    assert_eq!(request().encode(Format::Current), bytes);
-    assert_eq!(Request::decode(&bytes), Some((request(), Format::Current)));
+    assert_eq!(request().encode(), bytes);
+    assert_eq!(Request::decode(&bytes), Some(request()));
 }
 
 /// The upgrade section `proxied-connections`.
@@ -74,7 +74,7 @@ fn receipts() -> Receipts {
     let mut receipts = Receipts::default();
     let arrival = Arrival {
         peer: 2,
-        progress: Some(&Progress::default()),
+        progress: &Progress::default(),
         receipt: Some(Receipt { session: 6, time: 7 }),
         offset: 0,
         previous: None,
@@ -121,12 +121,12 @@ impl Response {
         };
         let response = stream::Response {
             header,
-            progress: Some(self.progress.clone()),
+            progress: self.progress.clone(),
             labels: self.labels.clone(),
             connections: connections().lock().read(None),
             flows: self.flows.clone(),
         };
-        response.encode(Format::Current)
+        response.encode()
     }
 }
 

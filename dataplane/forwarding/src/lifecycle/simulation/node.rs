@@ -286,7 +286,7 @@ impl Node {
         let peer = self.view.peers.entry(node).or_default();
         let arrival = Arrival {
             peer: node,
-            progress: Some(&response.progress),
+            progress: &response.progress,
             receipt: Some(response.receipt),
             offset: 0,
             previous: peer
