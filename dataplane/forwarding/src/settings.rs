@@ -46,8 +46,6 @@ pub struct Cluster {
     pub is_liveness_confirmed: bool,
     /// Whether the node hears from a leader, so that `is_live` is current.
     pub has_leader: bool,
-    /// Whether a listener in mode Auto that has an ACL bypasses the node's firewall, as it does at cluster level 11.
-    pub acl_replaces_firewall: bool,
 }
 
 /// Another member.

@@ -97,7 +97,6 @@ pub(crate) fn cluster(state: &State, node: NodeId, view: &View, resolved: &BTree
         unrouted: unrouted.map(|(address, _)| *address).collect(),
         is_liveness_confirmed: false,
         has_leader: false,
-        acl_replaces_firewall: state.level() < guideway_resources::level::FIREWALL_BESIDE_ACL,
     }
 }
 

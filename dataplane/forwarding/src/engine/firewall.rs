@@ -80,13 +80,20 @@ impl Firewall {
     }
 }
 
+impl Service {
+    /// Whether the program passes its first packets through the firewall. The proxy's own connections pass it anyway.
+    pub(super) fn is_behind_firewall(&self) -> bool {
+        self.asks_for_auto && !self.starts_in_proxy
+    }
+}
+
 impl Inputs {
     /// Creates the tables that the services need, and removes the others.
     pub(super) fn update_firewall(&mut self) {
         for is_ipv6 in [false, true] {
             let is_needed = self
                 .forwardable()
-                .any(|(service, _)| service.address.is_ipv6() == is_ipv6 && self.is_behind_firewall(service));
+                .any(|(service, _)| service.address.is_ipv6() == is_ipv6 && service.is_behind_firewall());
             if is_needed {
                 (self.firewall.0.entry(is_ipv6)).or_insert_with(|| Table::create(is_ipv6));
             } else {
@@ -95,15 +102,9 @@ impl Inputs {
         }
     }
 
-    /// Whether the program passes a service's first packets through the firewall. The proxy's own connections pass it anyway.
-    pub(super) fn is_behind_firewall(&self, service: &Service) -> bool {
-        let is_replaced = self.cluster.acl_replaces_firewall && service.settings.guard.sources.is_some();
-        service.asks_for_auto && !service.starts_in_proxy && !is_replaced
-    }
-
     /// Why a service's first packets would not come back from the firewall, with the remedy.
     pub(super) fn firewall_problem(&self, service: &Service) -> Option<String> {
-        if !self.is_behind_firewall(service) {
+        if !service.is_behind_firewall() {
             return None;
         }
         match self.firewall.0.get(&service.address.is_ipv6())? {

@@ -353,7 +353,7 @@ fn listener_flags(inputs: &Inputs, service: &Service, pool: &Pool) -> u32 {
         ),
         (service.preserves_client_address, listener_flag::PRESERVES_CLIENT),
         (
-            inputs.is_behind_firewall(service) && !inputs.is_firewalled(service),
+            service.is_behind_firewall() && !inputs.is_firewalled(service),
             listener_flag::BEHIND_FIREWALL,
         ),
         (
