@@ -1,64 +1,25 @@
-//! Keeps the rounding of weights to table rows from adding up over many endpoints.
-//!
-//! A table rounds each endpoint's share, and gives it at least one row. Equal weights are rounded alike, so 5 000 endpoints that share 1 %
-//! would get 7.6 %.
+//! Applies the [correction of rounding](guideway_plan::rounding) to the weights of a Maglev table.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use guideway_maglev::{Seed, Table, TableSize, Target, Weighted, hash};
+use guideway_plan::rounding::corrected_slots;
 
-const ROWS: u128 = TableSize::DEFAULT.rows() as u128;
-/// The endpoints of one weight may be off by so many rows together, or by a hundredth of their share.
-const TOLERATED_ROWS: usize = 16;
 /// Nothing here needs to be secret.
 const SEED: Seed = Seed([0; 16]);
 
 /// If the table of a list would be far from its weights, replaces them with numbers of rows. An endpoint with 0 stays in the pool and
 /// keeps its sessions, but gets no new one.
 pub(crate) fn correct(list: &mut [Weighted]) {
-    if list.len() <= TOLERATED_ROWS {
-        return;
-    }
-    let mut by_weight = BTreeMap::<u64, Vec<usize>>::new();
-    for (place, weighted) in list.iter().enumerate() {
-        by_weight.entry(weighted.weight).or_default().push(place);
-    }
-    if by_weight.len() == 1 {
-        return;
-    }
-    let Ok(table) = Table::deferred(TableSize::DEFAULT, SEED, list) else {
+    let size = TableSize::DEFAULT;
+    let weights = Vec::from_iter(list.iter().map(|weighted| weighted.weight));
+    let rounded = || Table::deferred(size, SEED, list).ok().map(|table| table.shares());
+    let Some(rows) = corrected_slots(&weights, size.rows(), rounded, |position| rank(list[position].target)) else {
         return;
     };
-    let (rounded, exact) = (table.shares(), exact_rows(&by_weight));
-    let is_close = |(places, exact): (&Vec<usize>, &usize)| {
-        let rows: usize = places.iter().filter_map(|place| rounded.get(*place)).sum();
-        rows.abs_diff(*exact) <= TOLERATED_ROWS.max(exact / 100)
-    };
-    if by_weight.values().zip(&exact).all(is_close) {
-        return;
+    for (weighted, rows) in list.iter_mut().zip(rows) {
+        weighted.weight = rows as u64;
     }
-    for (mut places, rows) in by_weight.into_values().zip(exact) {
-        places.sort_by_cached_key(|place| rank(list[*place].target));
-        for (position, place) in places.iter().enumerate() {
-            let extra = usize::from(position < rows % places.len());
-            list[*place].weight = (rows / places.len() + extra) as u64;
-        }
-    }
-}
-
-/// The rows of all endpoints of each weight. The running sum is rounded, so the errors cancel.
-fn exact_rows(by_weight: &BTreeMap<u64, Vec<usize>>) -> Vec<usize> {
-    let sums = (by_weight.iter()).map(|(weight, places)| u128::from(*weight) * places.len() as u128);
-    let total: u128 = sums.clone().sum();
-    let (mut weight, mut given, mut rows) = (0, 0, Vec::new());
-    for sum in sums {
-        weight += sum;
-        let due = (weight * ROWS).div_ceil(total);
-        rows.push(usize::try_from(due - given).unwrap_or_default());
-        given = due;
-    }
-    rows
 }
 
 /// Spreads the extra rows over the subnets. It ignores the port, so that the routes of an affinity group agree.

@@ -18,6 +18,7 @@ pub mod node;
 pub mod pin;
 pub mod plan;
 pub mod port_probe;
+pub mod rounding;
 pub mod session;
 pub mod trace;
 pub mod traffic;

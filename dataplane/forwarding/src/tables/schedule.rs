@@ -3,11 +3,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use guideway_plan::rounding::corrected_slots;
+
 /// Weights that need a longer cycle are scaled down.
 const MAX_TURNS: u128 = 65_536;
-
-/// Rounding up may give the endpoints of one weight so many extra turns together, or a hundredth of their share.
-const TOLERATED_TURNS: u128 = 16;
 
 /// The endpoints of one weight. They are selected one after another, so only the next of them competes.
 struct Class {
@@ -21,7 +20,11 @@ struct Class {
 /// Takes endpoints with positive weights.
 pub(super) fn round_robin(weights: &[(u16, u64)]) -> Vec<u16> {
     let (mut by_weight, mut total) = (BTreeMap::<i64, Vec<usize>>::new(), 0);
-    for (position, weight) in turns_per_cycle(weights).filter(|(_, turns)| *turns > 0) {
+    for (position, weight) in turns_per_cycle(weights)
+        .into_iter()
+        .enumerate()
+        .filter(|(_, turns)| *turns > 0)
+    {
         let weight = i64::try_from(weight).unwrap_or(1);
         by_weight.entry(weight).or_default().push(position);
         total += weight;
@@ -50,23 +53,14 @@ pub(super) fn round_robin(weights: &[(u16, u64)]) -> Vec<u16> {
 
 /// The turns of each position in the list. They are rounded up so that every endpoint keeps one, unless that would add up over many
 /// endpoints of one weight. Those get their share together.
-fn turns_per_cycle(weights: &[(u16, u64)]) -> impl Iterator<Item = (usize, u128)> {
-    let values = || weights.iter().map(|(_, weight)| u128::from(*weight));
-    let divisor = values().fold(0, gcd).max(values().sum::<u128>().div_ceil(MAX_TURNS));
-    let mut counts = BTreeMap::<u128, u128>::new();
-    values().for_each(|weight| *counts.entry(weight).or_default() += 1);
-    let mut seen = BTreeMap::<u128, u128>::new();
-    let turns = values().map(move |weight| {
-        let (count, rank) = (counts[&weight], seen.entry(weight).or_default());
-        *rank += 1;
-        let (rounded, exact) = (weight.div_ceil(divisor), (weight * count).div_ceil(divisor));
-        if rounded * count - exact <= TOLERATED_TURNS.max(exact / 100) {
-            rounded
-        } else {
-            exact / count + u128::from(*rank <= exact % count)
-        }
-    });
-    turns.enumerate()
+fn turns_per_cycle(weights: &[(u16, u64)]) -> Vec<usize> {
+    let weights = Vec::from_iter(weights.iter().map(|(_, weight)| *weight));
+    let values = || weights.iter().copied().map(u128::from);
+    let total: u128 = values().sum();
+    let divisor = values().fold(0, gcd).max(total.div_ceil(MAX_TURNS)).max(1);
+    let turns = |weight: u128| usize::try_from(weight.div_ceil(divisor)).unwrap_or(1);
+    let rounded = Vec::from_iter(values().map(turns));
+    corrected_slots(&weights, turns(total), || Some(rounded.clone()), |position| position).unwrap_or(rounded)
 }
 
 fn gcd(a: u128, b: u128) -> u128 {
