@@ -163,7 +163,7 @@ pub(crate) struct Engine {
     retired: Option<i64>,
     /// When new results of probes may next change the routes in mode Auto.
     next_decisions: i64,
-    kept_findings: Option<findings::KeptFindings>,
+    findings_cache: findings::FindingsCache,
     metrics: Metrics,
 }
 
@@ -238,7 +238,7 @@ impl Engine {
             last_change: idle::LastChange::default(),
             retired: None,
             next_decisions: 0,
-            kept_findings: None,
+            findings_cache: findings::FindingsCache::default(),
             metrics: Metrics::register(),
         }
     }

@@ -97,7 +97,7 @@ impl Engine {
     }
 
     pub(super) fn update_auto(&mut self) {
-        self.kept_findings = None;
+        self.findings_cache.clear();
         let prepared = self.inputs.auto.nat.iter().copied().filter(needs_preparation);
         self.follow_decisions(prepared.collect());
     }

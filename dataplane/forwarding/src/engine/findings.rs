@@ -1,5 +1,7 @@
 //! Diagnoses of forwarded routes, for their conditions.
 
+mod cache;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
@@ -8,6 +10,7 @@ use guideway_plan::node::{Protocol, SocketKey};
 use guideway_plan::plan::Pool;
 use guideway_plan::values::ForwardingMode;
 
+pub(super) use self::cache::FindingsCache;
 use super::auto::{Basis, Mode, blocked};
 use super::endpoint_probes::{Evidence, MISSES, UNANSWERED_INTERVAL};
 use super::listeners::{endpoints, path_problem};
@@ -17,15 +20,6 @@ use crate::lifetime::SECOND;
 
 /// How long a shortage is named after the last packet that it cost.
 const SHORTAGE_MEMORY: i64 = 30 * SECOND;
-
-/// With many routes, findings are reused for so many times as long as they took, unless the plan or a mode has changed.
-const REUSE_FACTOR: i64 = 300;
-const LONGEST_REUSE: i64 = 5 * SECOND;
-/// With fewer they are always new.
-const MANY_ROUTES: usize = 256;
-
-/// The last findings, and until when they may be reused.
-pub(super) struct KeptFindings(BTreeMap<Subject, Vec<Finding>>, i64);
 
 /// When each listener last ran out of ports or slots.
 #[derive(Default)]
@@ -52,17 +46,12 @@ impl Engine {
     /// At most one finding of each cause for a listener and route.
     pub(crate) fn findings(&mut self) -> BTreeMap<Subject, Vec<Finding>> {
         let began = now();
-        if let Some(KeptFindings(found, until)) = &self.kept_findings
-            && began < *until
-            && !self.is_stale
-        {
+        if let Some(found) = self.findings_cache.get(began, self.is_stale) {
             return found.clone();
         }
         let found = self.current_findings();
-        let took = now() - began;
-        let until = began + (REUSE_FACTOR * took).min(LONGEST_REUSE);
-        let has_many = self.inputs.forwardable().nth(MANY_ROUTES).is_some();
-        self.kept_findings = has_many.then(|| KeptFindings(found.clone(), until));
+        let routes = self.inputs.forwardable().count();
+        self.findings_cache.store(&found, routes, began..now());
         found
     }
 
