@@ -7,6 +7,7 @@ mod count;
 mod distribution;
 mod error_monitor;
 mod planner;
+mod recovery;
 mod verdict;
 
 pub use self::count::{CloseOrder, Closes, NodeCount, first_to_close, idlest};

@@ -18,12 +18,13 @@ use guideway_plan::NodeId;
 use guideway_plan::plan::{AffinityKind, Algorithm};
 use guideway_resources::meta::UnixMillis;
 use guideway_resources::resource::{Rebalance, RebalanceEndpoint, RebalanceStatus};
-use guideway_state::state::{Happening, RebalancedPool};
+use guideway_state::state::RebalancedPool;
 use guideway_state::{Command, State};
 
 use super::count::{Closes, NodeCount, locate_idlest};
 use super::distribution::{Share, apportion, distribute};
 use super::error_monitor::ErrorMonitor;
+use super::recovery::{Nodes, Recovery};
 use super::verdict::Verdict;
 
 /// The least time between the starts of two rounds' closes.
@@ -34,10 +35,6 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a balanced route waits for the last few reconnects.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
-
-/// After the loss of a node, busy clients wait to retransmit and idle ones answer probes. For this long their idle times do not tell them apart,
-/// and two nodes may count one connection.
-const RECOVERY_TIME: Duration = Duration::from_secs(10);
 
 /// A tenth of a route's connections may be reconnecting at a time, or this many in a small route.
 const MIN_RECONNECTING: u64 = 5;
@@ -59,8 +56,7 @@ pub struct Planner {
     fewest_reconnecting: u64,
     /// Since when the Rebalance has been waiting for nodes.
     blocked_since: Option<Instant>,
-    /// The time of the last loss of a node, and when this planner saw it.
-    last_loss: Option<(UnixMillis, Instant)>,
+    recovery: Recovery,
 }
 
 /// The result of a round.
@@ -101,7 +97,7 @@ impl Planner {
             last_progress: now,
             fewest_reconnecting: u64::MAX,
             blocked_since: None,
-            last_loss: None,
+            recovery: Recovery::default(),
         }
     }
 
@@ -119,11 +115,8 @@ impl Planner {
         };
         self.errors += self.monitor.observe(counts);
         (step.status.closed, step.status.errors) = (self.closed, self.errors);
-        if let Some(time) = last_loss(state, rebalance)
-            && self.last_loss.is_none_or(|(known, _)| known != time)
-        {
-            self.last_loss = Some((time, now));
-        }
+        let started = rebalance.status.started_at.map(UnixMillis::from);
+        let nodes = self.recovery.observe(state.events(), started, now);
         let silent = state
             .serving_nodes()
             .filter(|(node, record)| record.live && !counts.contains_key(node));
@@ -138,7 +131,7 @@ impl Planner {
                 let verdict = self.risen_errors(rebalance, &step.status);
                 verdict.unwrap_or_else(|| self.wait_for_nodes(Verdict::Unresponsive(silent.join(", ")), now))
             }
-            Some(_) if self.last_loss.is_some_and(|(_, seen)| now < seen + RECOVERY_TIME) => {
+            Some(_) if nodes == Nodes::Recovering => {
                 self.blocked_since = None;
                 self.record_progress(u64::MAX, now);
                 (self.risen_errors(rebalance, &step.status)).unwrap_or(Verdict::Recovering)
@@ -225,7 +218,7 @@ impl Planner {
         let displaced = shares
             .iter()
             .map(|share| share.after)
-            .filter(|_| self.last_loss.is_some());
+            .filter(|_| self.recovery.has_lost_node());
         let budget = (2 * status.minimum + SPARE_CLOSES + displaced.sum::<u64>()).saturating_sub(self.closed);
         if budget == 0 && status.remaining > 0 {
             return Verdict::NotConverging;
@@ -365,19 +358,6 @@ impl Round<'_> {
         let is_served = |generation| self.counts.values().all(|count| count.generation >= generation);
         self.rebalance.steering().next().is_some() && self.pool.active_since.is_some_and(is_served)
     }
-}
-
-/// When a node was last lost or restarted, if that was since the Rebalance began.
-fn last_loss(state: &State, rebalance: &Rebalance) -> Option<UnixMillis> {
-    let start = UnixMillis::from(rebalance.status.started_at?);
-    let mut recent = state.events().rev().take_while(|event| event.time > start);
-    let loss = recent.find(|event| {
-        matches!(
-            event.what,
-            Happening::NodeLost { .. } | Happening::NodeLive { started: true, .. }
-        )
-    });
-    loss.map(|event| event.time)
 }
 
 /// Sets the steering weights, unless the stored ones are close enough.
