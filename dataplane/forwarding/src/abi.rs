@@ -11,6 +11,8 @@ use bytemuck::{Pod, Zeroable};
 use guideway_plan::flow::FlowKey;
 use guideway_plan::node::Protocol;
 
+use crate::term::PackedTerm;
+
 /// Declares structs without padding, which maps can hold.
 macro_rules! shared {
     ($($(#[$meta:meta])* struct $name:ident { $($(#[$field_meta:meta])* $field:ident: $type:ty,)* })*) => {$(
@@ -98,7 +100,7 @@ shared! {
         created: i64,
         /// The node that lists and ends the flow. The higher term wins, then the higher node.
         carrier: u32,
-        term: u32,
+        term: PackedTerm,
         /// The IDs under which connection limits count the flow.
         listener: u32,
         route: u32,

@@ -2,7 +2,7 @@
 //!
 //! The program in `bpf/` forwards packets, creates flows and sends each new mapping to the other nodes. This crate loads it, fills its
 //! maps from the plan, ends flows, and keeps the flow tables of all nodes alike through a stream that the caller transports.
-//! `lifecycle`, `lifetime`, `shares`, `tables` and `turnover` are pure. [`Forwarder`] is the entry point.
+//! `lifecycle`, `lifetime`, `shares`, `tables`, `term` and `turnover` are pure. [`Forwarder`] is the entry point.
 //!
 //! Behind one lock, `engine::Engine` has the desired state and, once the program is loaded, its parts (`src/engine/running.rs`). Each
 //! part owns the state of one job: the flow table, the listeners, the addresses, or a kind of probe.
@@ -87,6 +87,7 @@ mod shares;
 mod stream;
 pub mod support;
 mod tables;
+mod term;
 mod turnover;
 mod verdict;
 

@@ -36,11 +36,10 @@ pub(crate) use self::receipts::{Arrival, Progress, Receipt, Receipts};
 use crate::abi::{Code, Flow, flag};
 use crate::lifetime::{FlowSettings, SECOND, Situation};
 use crate::session::{self, Reason};
+use crate::term::Intent;
 
 /// The longest wait for the peers' answers. It is longer than a silent peer needs to count as lost.
 const ANSWER_TIMEOUT: i64 = 5 * SECOND;
-/// The bit of a term by which a claim says that its node is about to close the flow. Packets do not take such a flow over.
-pub(crate) const CLOSING: u32 = 1 << 31;
 /// A packet on another CPU may still use an unlinked slot, but not for this long.
 const GRACE: i64 = SECOND / 10;
 
@@ -327,16 +326,21 @@ impl<P: Peers> Step<'_, P> {
     /// too long.
     fn may_claim(&self) -> bool {
         let (carrier, receipts) = (self.flow.carrier, self.peers.receipts());
-        let is_reserved =
-            self.flow.term & CLOSING != 0 && !self.peers.is_lost(carrier) && !receipts.is_peer_retiring(carrier);
+        let is_closing = self.flow.term.unpack().intent() == Intent::Close;
+        let is_reserved = is_closing && !self.peers.is_lost(carrier) && !receipts.is_peer_retiring(carrier);
         let is_overdue = self.life.order.is_some() && self.now >= from_tenths(self.life.asked) + ANSWER_TIMEOUT;
         self.life.role == Role::Replica && !receipts.is_retiring && (!is_reserved || is_overdue)
     }
 
     fn claim(&mut self) {
         let is_carrier_lost = self.peers.is_lost(self.flow.carrier);
-        let closing = if self.life.order.is_some() { CLOSING } else { 0 };
-        (self.flow.carrier, self.flow.term) = (self.peers.own(), self.flow.term.saturating_add(1) | closing);
+        let intent = if self.life.order.is_some() {
+            Intent::Close
+        } else {
+            Intent::Carry
+        };
+        self.flow.carrier = self.peers.own();
+        self.flow.term = self.flow.term.unpack().next(intent).pack();
         self.commands
             .extend((self.life.role == Role::Replica).then_some(Command::NoteTakeover));
         self.await_answers();

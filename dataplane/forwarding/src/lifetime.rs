@@ -127,7 +127,7 @@ pub(crate) fn completes_handshake(flow: &Flow, now: i64, may_miss_replies: impl 
 /// Whether a flow is a handshake that this node took over, and whose client has stayed silent for longer than any handshake. It is no
 /// session, but keeps its mapping in case the connection exists.
 pub(crate) fn is_abandoned(flow: &Flow, now: impl FnOnce() -> i64) -> bool {
-    flow.has(flag::HALF_OPEN) && flow.term > 0 && now() >= flow.seen + HALF_OPEN
+    flow.has(flag::HALF_OPEN) && flow.was_taken_over() && now() >= flow.seen + HALF_OPEN
 }
 
 /// How long a session has lasted that its own packets have ended. The sweep notices that later.
@@ -210,7 +210,7 @@ fn silence(flow: &Flow, terms: &FlowSettings, situation: &Situation, makes_room:
         true if makes_room && awaits_verification(flow) => UNVERIFIED_UNDER_PRESSURE,
         true if makes_room => UNDER_PRESSURE,
         // After a takeover, the handshake may have finished on the lost node.
-        true if flow.term == 0 && !flow.has_cookie_flag(cookie::SPLICED) => HALF_OPEN,
+        true if !flow.was_taken_over() && !flow.has_cookie_flag(cookie::SPLICED) => HALF_OPEN,
         _ if flow.is_affinity_entry() && situation.is_table_nearly_full => terms.idle.min(AFFINITY_UNDER_PRESSURE),
         _ if is_half_closed(flow) => {
             let longest = situation.longest_linger.unwrap_or(LINGER);

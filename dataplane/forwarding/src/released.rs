@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::abi::{Flow, Record, cookie, flag, mode};
 use crate::cookies;
-use crate::lifecycle::CLOSING;
+use crate::term::{Intent, Term};
 
 #[test]
 #[expect(clippy::too_many_lines, reason = "a flat table")]
@@ -137,7 +137,8 @@ fn records_and_cookies() -> String {
         ("NO_SOCKET", flag::NO_SOCKET),
     ];
     layout.extend(later_flags.map(|(name, bits)| format!("flag {name} {bits:#x}\n")));
-    layout + &format!("term CLOSING {CLOSING:#x}\n")
+    let packed = |intent| -> u32 { bytemuck::cast(Term::FIRST.next(intent).pack()) };
+    layout + &format!("term CLOSING {:#x}\n", packed(Intent::Close) - packed(Intent::Carry))
 }
 
 /// A line for the last second of an epoch and one for the first of the next: the time, the epoch and its key.

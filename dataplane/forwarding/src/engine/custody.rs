@@ -75,7 +75,7 @@ impl Peers for Inputs {
             flow.mapping.reply.destination().ip(),
         );
         !self.peers.is_empty()
-            && (flow.term > 0 || is_shared(listener) || (flow.mapping.mode == mode::NAT && is_shared(source)))
+            && (flow.was_taken_over() || is_shared(listener) || (flow.mapping.mode == mode::NAT && is_shared(source)))
     }
 
     fn may_miss_replies(&self, flow: &Flow) -> bool {

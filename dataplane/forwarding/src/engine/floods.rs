@@ -311,7 +311,7 @@ impl Program {
     /// Returns when that is due next.
     pub(super) fn retransmit_syn(&mut self, flow: &Flow, now: i64) -> i64 {
         // Only the node that accepted the cookie knows the client's timestamp.
-        if !flow.is_pending() || flow.term != 0 || flow.ifindex == 0 {
+        if !flow.is_pending() || flow.was_taken_over() || flow.ifindex == 0 {
             return i64::MAX;
         }
         if flow.has(flag::REFUSED) || now >= flow.seen + RETRANSMISSION {

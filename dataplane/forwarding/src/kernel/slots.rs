@@ -68,7 +68,10 @@ impl Slot {
         if after.seen != before.seen {
             self.seen.fetch_max(after.seen, Relaxed);
         }
-        let numbers = |flow: &Flow| [flow.sequence[0], flow.sequence[1], flow.ack, flow.carrier, flow.term];
+        let numbers = |flow: &Flow| {
+            let term = bytemuck::cast(flow.term);
+            [flow.sequence[0], flow.sequence[1], flow.ack, flow.carrier, term]
+        };
         let words = [
             &self.sequence[0],
             &self.sequence[1],
@@ -110,7 +113,7 @@ impl Slot {
             sample: self.sample.load(Relaxed),
             created: self.created.load(Relaxed),
             carrier: self.carrier.load(Relaxed),
-            term: self.term.load(Relaxed),
+            term: bytemuck::cast(self.term.load(Relaxed)),
             listener: self.scopes[0].load(Relaxed),
             route: self.scopes[1].load(Relaxed),
         }

@@ -4,6 +4,7 @@ use super::visit::YOUNG;
 use super::{Command, Log, Peers, Role, Step, counts, tenths};
 use crate::abi::{Code, FROM_CLIENT, FROM_ENDPOINT, Flow, flag};
 use crate::lifetime::{self, SECOND};
+use crate::term::Intent;
 
 /// The flags that mean the same on every node, and are never cleared.
 const SHARED: u32 =
@@ -38,10 +39,11 @@ impl Origin {
             return None;
         }
         // As after a takeover, the handshake may have finished in the table that this node has lost.
-        let term = remote
-            .term
-            .saturating_add((is_own && remote.has(flag::HALF_OPEN)).into());
-        Some(Flow { term, ..*remote })
+        let mut flow = *remote;
+        if is_own && remote.has(flag::HALF_OPEN) {
+            flow.term = remote.term.unpack().next(Intent::Carry).pack();
+        }
+        Some(flow)
     }
 }
 
@@ -89,7 +91,7 @@ impl<P: Peers> Step<'_, P> {
         }
         if remote.has(flag::EXPIRED) && own.seen > remote.seen + LATER {
             // Taking the flow over announces it again. A FIN that only the other node has seen still counts.
-            self.flow.term = own.term.max(remote.term);
+            self.flow.term = own.term.unpack().max(remote.term.unpack()).pack();
             self.flow.flags |= flag::ACTIVE[FROM_CLIENT];
             return;
         }
@@ -116,7 +118,7 @@ impl<P: Peers> Step<'_, P> {
         // The peer waits for this node's counts, and for an end that only this node has seen.
         let has_news = self.life.has_news || own.has(flag::ANY_ACTIVE);
         // A claimant may have missed the last report of a lost carrier.
-        let has_missed_end = remote.term > own.term && own.flags & SHARED & !remote.flags != 0;
+        let has_missed_end = remote.term.unpack() > own.term.unpack() && own.flags & SHARED & !remote.flags != 0;
         if has_missed_end || (has_news && (has_lost_flow || lifetime::ending(remote).is_some())) {
             self.publish();
         }
@@ -124,7 +126,7 @@ impl<P: Peers> Step<'_, P> {
 
     /// Returns whether this node has ceased to carry the flow.
     fn follow_claim(&mut self, remote: &Flow) -> bool {
-        if (remote.term, remote.carrier) <= (self.flow.term, self.flow.carrier) {
+        if (remote.term.unpack(), remote.carrier) <= (self.flow.term.unpack(), self.flow.carrier) {
             return false;
         }
         (self.flow.term, self.flow.carrier) = (remote.term, remote.carrier);
@@ -135,9 +137,10 @@ impl<P: Peers> Step<'_, P> {
             return std::mem::replace(&mut self.life.role, Role::Replica) != Role::Replica;
         }
         // It is from an earlier process of this node. The peers read this table anew, and so see the claim.
-        match remote.term {
-            0 => self.life.role = Role::Carrier,
-            _ => self.await_answers(),
+        if remote.was_taken_over() {
+            self.await_answers();
+        } else {
+            self.life.role = Role::Carrier;
         }
         if self.now < self.flow.created + YOUNG {
             self.publish();
@@ -149,7 +152,7 @@ impl<P: Peers> Step<'_, P> {
         let lingers = remote.is_tcp() && !remote.has(flag::HALF_OPEN);
         // A peer that has forgotten the flow may have got it back from this node: from its snapshot, from a takeover during a partition,
         // or from any report if the flow does not linger.
-        let may_return = was_in_snapshot || (self.life.published > 0 && (self.flow.term > 0 || !lingers));
+        let may_return = was_in_snapshot || (self.life.published > 0 && (self.flow.was_taken_over() || !lingers));
         self.flow.flags |= remote.flags & (flag::CLOSED | flag::ABORTED | flag::EXPIRED);
         self.commands.push(Command::StartLinger);
         // The address may have left the carrier, which could then not send them. One that has it may have sent a FIN instead.
@@ -170,6 +173,7 @@ impl<P: Peers> Step<'_, P> {
 mod tests {
     use super::*;
     use crate::lifecycle::{Event, Life, Receipts};
+    use crate::term::Term;
 
     const LOST: u32 = 9;
     const SETTINGS: lifetime::FlowSettings = lifetime::FlowSettings {
@@ -257,7 +261,7 @@ mod tests {
         let claim = Event::Report {
             remote: &Flow {
                 carrier: 1,
-                term: 1,
+                term: Term::FIRST.next(Intent::Carry).pack(),
                 ..flow
             },
             was_in_snapshot: false,

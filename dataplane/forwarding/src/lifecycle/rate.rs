@@ -13,7 +13,7 @@ fn milliseconds(time: i64) -> u64 {
 /// all that the earlier carrier had not reported.
 fn measured(meter: Option<RateMeter>, flow: &Flow, bytes: [u64; 2]) -> RateMeter {
     let last = milliseconds(flow.seen);
-    if meter.is_none() && flow.term > 0 {
+    if meter.is_none() && flow.was_taken_over() {
         return RateMeter::starting_at(last);
     }
     let mut meter = meter.unwrap_or_default();
@@ -53,11 +53,12 @@ impl<P: Peers> Step<'_, P> {
 mod tests {
     use super::*;
     use crate::lifetime::SECOND;
+    use crate::term::{Intent, Term};
 
     #[test]
     fn bytes_that_a_takeover_catches_up_on_are_no_rate() {
         let mut flow = Flow {
-            term: 1,
+            term: Term::FIRST.next(Intent::Carry).pack(),
             seen: 100 * SECOND,
             bytes: [60_000_000, 0],
             ..Flow::default()

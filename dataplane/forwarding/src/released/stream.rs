@@ -16,6 +16,7 @@ use crate::abi::{Flow, Mapping, flag};
 use crate::connections::SharedList;
 use crate::lifecycle::{Arrival, Progress, Receipt, Receipts};
 use crate::stream::{self, Cursor, Header, Labels, Request, Status};
+use crate::term::{Intent, Term};
 use crate::{offsets, quic};
 
 const NOW: i64 = 1 << 40;
@@ -210,7 +211,7 @@ fn flow(mapping: Mapping) -> Flow {
         sequence: [101, 501],
         ack: 501,
         carrier: 1,
-        term: 1,
+        term: Term::FIRST.next(Intent::Carry).pack(),
         ..Flow::default()
     }
 }

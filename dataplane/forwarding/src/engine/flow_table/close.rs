@@ -73,7 +73,7 @@ fn failure(flow: &Flow, reason: Reason, lost: &BTreeSet<SocketAddr>, addresses_c
         return None;
     }
     // After a move, the answer or the client's next SYN may have passed a node that this one does not hear.
-    let has_moved = flow.term > 0 || flow.created < addresses_changed;
+    let has_moved = flow.was_taken_over() || flow.created < addresses_changed;
     let is_silent = !has_moved && !flow.has(flag::KNOWN[FROM_ENDPOINT] | flag::UNVERIFIED_ACK);
     let is_refused_datagram = !flow.is_tcp() && flow.has(flag::REFUSED) && flow.packets[FROM_ENDPOINT] == 0;
     let is_unanswered =

@@ -113,7 +113,7 @@ impl Peers for View {
                 .is_some_and(|time| flow.created < time + SECOND);
             has_moved || !self.held.contains(&address) || self.holders(address).next().is_some()
         };
-        flow.term > 0 || is_shared(LISTENER) || (flow.mapping.mode == mode::NAT && is_shared(source(flow)))
+        flow.was_taken_over() || is_shared(LISTENER) || (flow.mapping.mode == mode::NAT && is_shared(source(flow)))
     }
 
     fn may_miss_replies(&self, flow: &Flow) -> bool {

@@ -434,8 +434,9 @@ impl World<'_> {
                 ..
             } = flow;
             let entry = format!(
-                "{} node {number}: {command:?}, carrier {carrier}, term {term}, flags {flags:x}, {bytes:?}",
-                self.now / STEP
+                "{} node {number}: {command:?}, carrier {carrier}, {:?}, flags {flags:x}, {bytes:?}",
+                self.now / STEP,
+                term.unpack()
             );
             connection.history.push(entry);
             match command {
