@@ -1,13 +1,22 @@
 //! A flow's life on one node, as a pure state machine: a flow, an [`Event`] and the time give the changed flow and [`Command`]s.
 //!
 //! ```text
-//!           a client's packet, or its address has come here            every peer has answered
-//!  Replica ─────────────────────────────────────────────────▶ Claimant ────────────────────────▶ Carrier
-//!     ▲                                                          │  ◀── a reset, which may have ──  │
-//!     └───────────────── a peer's higher claim ──────────────────┴───── overtaken some counts ──────┘
+//!                       this node, a peer or the program closes it          it is counted
+//!  Unseen ───▶ Open ───────────────────────────────────────────▶ Closed ───────────────▶ Lingering
+//!                │                                                  │                        │
+//!                └──────────────────── it has left the index ───────┴────────────────────────┴───▶ Unlinked
 //! ```
 //!
-//! The node that creates a flow is its carrier. Only a carrier closes a flow, and whoever closes one logs it. A claimant first waits until
+//! Each stage has only the state that applies to it (`stage.rs`). While a flow is open, the node has a role in it (`role.rs`):
+//!
+//! ```text
+//!           a client's packet, or its address has come here            a reset, which may have
+//!  Replica ─────────────────────────────────────────────────▶ Claimant ◀── overtaken some counts ── Creator
+//!     ▲                                                          │                                     │
+//!     └───────────────── a peer's higher claim ──────────────────┴─────────────────────────────────────┘
+//! ```
+//!
+//! A flow's carrier is its creator or its latest claimant. Only a carrier closes a flow, and then logs it. A claimant first waits until
 //! each peer has merged its claim, and it has merged that peer's changes up to then (`receipts.rs`). An earlier carrier has then either
 //! closed the flow, or given it up and sent its counts. So a session is logged once, unless a peer stays silent.
 //!
@@ -16,100 +25,43 @@
 mod close;
 mod counts;
 mod doubt;
+mod linger;
 mod log;
 mod merge;
 mod rate;
 mod receipts;
+mod role;
 #[cfg(test)]
 mod simulation;
+mod stage;
+mod step;
 mod visit;
 
 use std::time::Duration;
 
-use guideway_plan::session::RateMeter;
-
-use self::doubt::Doubt;
 pub(crate) use self::doubt::Reset;
 pub(crate) use self::log::Log;
 pub(crate) use self::merge::{Origin, belongs_in_snapshot, latest};
 pub(crate) use self::receipts::{Arrival, Progress, Receipt, Receipts};
+use self::stage::{ClosedOutcome, Listing, Open, OpenOutcome, Stage};
+use self::step::Step;
 use crate::abi::{Code, Flow, flag};
 use crate::lifetime::{FlowSettings, SECOND, Situation};
 use crate::session::{self, Reason};
-use crate::term::Intent;
 
-/// The longest wait for the peers' answers. It is longer than a silent peer needs to count as lost.
-const ANSWER_TIMEOUT: i64 = 5 * SECOND;
 /// A packet on another CPU may still use an unlinked slot, but not for this long.
 const GRACE: i64 = SECOND / 10;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Role {
-    #[default]
-    Replica,
-    /// It lists the session, and waits for the peers' answers before it closes the flow.
-    Claimant,
-    Carrier,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Phase {
-    /// The node has not looked at the slot since it came into use.
-    #[default]
-    Unseen,
-    Open,
-    HalfClosed,
-    /// A reset has ended the connection, and the peers are asked for their counts.
-    Ending,
-    /// It is closed and counted, so its slot need not be read before it is due.
-    Lingering,
-    /// It has left the index, and its slot is freed when it is due.
-    Unlinked,
-}
-
-/// Whether the node's observer knows the session.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Listing {
-    #[default]
-    Unlisted,
-    /// This node has created it, and counts it as opened once its handshake is complete.
-    New,
-    Listed,
-}
-
-/// A node's own state of one flow. Times are in tenths of a second, to keep it small.
+/// A node's own state of one flow. Times are in [`tenths`] of a second, to keep it small.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Life {
     /// The bytes that some node's metrics include.
     accounted: [u64; 2],
-    doubt: Option<Box<Doubt>>,
-    meter: Option<Box<RateMeter>>,
-    /// The time of the next visit.
-    due: u32,
-    /// When the peers were last told of it; of a closed flow, when it was closed. 0 for never.
-    published: u32,
-    /// When a claimant asked the peers.
-    asked: u32,
-    role: Role,
-    phase: Phase,
-    listing: Listing,
-    /// The reason for which it closes once the peers have answered.
-    order: Option<Reason>,
-    /// The number of the last gap in the peers' reports after which it was checked.
-    checked_gap: u8,
-    /// Whether its next packet makes it due.
-    is_quiet: bool,
-    /// Whether it has had packets that the peers have not been told of.
-    has_news: bool,
-    /// Whether this node has passed it on after the loss of its carrier.
-    is_relayed: bool,
-    /// Whether a peer has counted replies that this node has not.
-    has_replies_elsewhere: bool,
-    /// Whether its record came from a peer that had already fallen silent. A node that is cut off still forwards for a while.
-    began_on_lost_peer: bool,
-    /// Whether it is a DirectReturn connection that this node closes after some silence, because its client has.
-    ends_by_silence: bool,
+    stage: Stage,
 }
+
+// Every slot has one, and each sweep reads them all.
+const _: () = assert!(size_of::<Life>() <= 56);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Event<'a> {
@@ -179,22 +131,23 @@ pub(crate) trait Peers {
     fn may_miss_replies(&self, flow: &Flow) -> bool;
 }
 
-/// The handling of one event.
-struct Step<'a, P> {
-    life: &'a mut Life,
-    flow: &'a mut Flow,
-    now: i64,
-    peers: &'a P,
-    commands: &'a mut Vec<Command>,
-}
-
 #[inline]
 pub(crate) fn tenths(time: i64) -> u32 {
     u32::try_from(time.max(0) / (SECOND / 10)).unwrap_or(u32::MAX)
 }
 
+/// The first time in [`tenths`] that is after `time`.
+fn next_tenth(time: i64) -> u32 {
+    tenths(time).saturating_add(1)
+}
+
 fn from_tenths(time: u32) -> i64 {
     i64::from(time) * (SECOND / 10)
+}
+
+/// The bytes that no node's metrics include yet.
+fn new_bytes(flow: &Flow, accounted: [u64; 2]) -> [u64; 2] {
+    [0, 1].map(|side| flow.bytes[side].saturating_sub(accounted[side]))
 }
 
 impl Life {
@@ -207,91 +160,109 @@ impl Life {
         peers: &impl Peers,
         commands: &mut Vec<Command>,
     ) {
-        let mut step = Step {
-            life: self,
-            flow,
-            now,
-            peers,
-            commands,
-        };
-        step.begin();
-        match event {
-            Event::Visit {
-                before,
-                settings,
-                situation,
-            } => step.visit(before, settings, situation),
-            Event::Linger { longest } => step.linger(longest),
-            Event::Report {
-                remote,
-                was_in_snapshot,
-            } => step.merge(remote, was_in_snapshot),
-            Event::Reset(reset) => step.note_reset(reset),
-            Event::Timer => step.probe(),
-            Event::Close(reason) => step.close_on_request(reason),
-            Event::Shutdown => step.log_at_shutdown(),
+        self.catch_up(flow, now, peers);
+        match &mut self.stage {
+            Stage::Open(open) => {
+                let outcome = Step::new(open, &mut self.accounted, flow, now, peers, commands).handle(event);
+                match outcome {
+                    OpenOutcome::Open => {}
+                    OpenOutcome::Closed => self.stage = Stage::Closed(open.closed_at(now)),
+                    OpenOutcome::Unlinked => self.free_soon(now),
+                }
+            }
+            Stage::Closed(closed) | Stage::Lingering(closed) => {
+                let outcome = Step::new(closed, &mut self.accounted, flow, now, peers, commands).handle(event);
+                match outcome {
+                    ClosedOutcome::Unchanged => {}
+                    ClosedOutcome::Lingering => self.stage = Stage::Lingering(*closed),
+                    ClosedOutcome::Unlinked => self.free_soon(now),
+                }
+            }
+            Stage::Unseen | Stage::Unlinked { .. } => {}
         }
     }
 
-    pub(crate) fn phase(&self) -> Phase {
-        self.phase
+    /// Follows the program, which creates flows, and closes one that has lost the last place under a limit.
+    fn catch_up(&mut self, flow: &Flow, now: i64, peers: &impl Peers) {
+        if matches!(self.stage, Stage::Unseen) {
+            self.stage = Stage::Open(Open::new(flow, peers));
+        }
+        if let Stage::Open(open) = &self.stage
+            && flow.has(flag::CLOSED)
+        {
+            self.stage = Stage::Closed(open.closed_at(now));
+        }
+    }
+
+    /// Whether it is closed and counted, so that its slot need not be read before it is due.
+    pub(crate) fn is_lingering(&self) -> bool {
+        matches!(self.stage, Stage::Lingering(_))
+    }
+
+    /// Whether its slot is freed when it is due.
+    pub(crate) fn is_unlinked(&self) -> bool {
+        matches!(self.stage, Stage::Unlinked { .. })
     }
 
     pub(crate) fn is_listed(&self) -> bool {
-        self.listing == Listing::Listed
+        self.stage.listing() == Listing::Listed
     }
 
     /// Whether a request to close it waits for the peers.
     pub(crate) fn is_closing(&self) -> bool {
-        self.order.is_some()
+        self.stage.open().is_some_and(|open| open.role.order().is_some())
     }
 
     /// Whether a request to close it would not have to wait.
     pub(crate) fn may_close(&self, now: i64, peers: &impl Peers) -> bool {
-        let asked = from_tenths(self.asked);
-        match self.role {
-            Role::Replica => false,
-            Role::Claimant => peers.confirmed() >= asked || now >= asked + ANSWER_TIMEOUT,
-            Role::Carrier => true,
-        }
+        self.stage.open().is_some_and(|open| open.role.may_close(now, peers))
     }
 
     pub(crate) fn was_visited(&self) -> bool {
-        self.due != 0
+        self.stage.due() != 0
     }
 
     /// `now` is in [`tenths`].
     #[inline]
     pub(crate) fn is_due(&self, now: u32) -> bool {
-        now >= self.due
+        now >= self.stage.due()
     }
 
     /// Whether it only waits for late packets, and has done so since this time in [`tenths`].
     #[inline]
     pub(crate) fn has_lingered_since(&self, time: u32) -> bool {
-        (self.phase == Phase::Lingering || self.ends_by_silence) && self.published <= time
+        match &self.stage {
+            Stage::Open(open) => open.role.ends_by_silence() && open.published <= time,
+            Stage::Lingering(closed) => closed.since <= time,
+            Stage::Unseen | Stage::Closed(_) | Stage::Unlinked { .. } => false,
+        }
     }
 
     /// Whether these flags of its slot call for a visit before it is due.
     pub(crate) fn is_woken_by(&self, flags: u32) -> bool {
-        flags & flag::CHANGED != 0 || (self.is_quiet && flags & flag::ANY_ACTIVE != 0)
+        let is_quiet = match &self.stage {
+            Stage::Open(open) => open.is_quiet,
+            Stage::Closed(closed) | Stage::Lingering(closed) => closed.is_quiet,
+            Stage::Unseen | Stage::Unlinked { .. } => false,
+        };
+        flags & flag::CHANGED != 0 || (is_quiet && flags & flag::ANY_ACTIVE != 0)
     }
 
-    /// Brings the next visit forward.
+    /// Brings the next visit of an open flow forward.
     pub(crate) fn visit_by(&mut self, time: i64) {
-        self.due = self.due.min(tenths(time).saturating_add(1));
+        if let Stage::Open(open) = &mut self.stage {
+            open.due = open.due.min(next_tenth(time));
+        }
     }
 
     /// Whether it is closed, and the node has nothing left to count of it.
     pub(crate) fn is_over(&self, flow: &Flow) -> bool {
-        let is_counted = self
-            .accounted
-            .iter()
-            .zip(flow.bytes)
-            .all(|(accounted, bytes)| *accounted >= bytes);
-        let is_unlisted =
-            self.listing == Listing::Unlisted || (self.listing == Listing::New && flow.has(flag::HALF_OPEN));
-        flow.has(flag::CLOSED) && is_counted && is_unlisted
+        let is_unlisted = match self.stage.listing() {
+            Listing::Unlisted => true,
+            Listing::New => flow.has(flag::HALF_OPEN),
+            Listing::Listed => false,
+        };
+        flow.has(flag::CLOSED) && is_unlisted && new_bytes(flow, self.accounted) == [0; 2]
     }
 
     /// Notes the bytes that the proxy has counted before a handover.
@@ -300,78 +271,7 @@ impl Life {
     }
 
     pub(crate) fn free_soon(&mut self, now: i64) {
-        (self.phase, self.due) = (Phase::Unlinked, tenths(now + GRACE) + 1);
-        self.ends_by_silence = false;
-    }
-}
-
-impl<P: Peers> Step<'_, P> {
-    fn begin(&mut self) {
-        if self.life.phase != Phase::Unseen {
-            return;
-        }
-        self.life.phase = Phase::Open;
-        // A copy from another table has no carrier until it is merged.
-        if self.flow.carrier == self.peers.own() {
-            self.life.role = Role::Carrier;
-            if !self.flow.is_handed_over() {
-                self.life.listing = Listing::New;
-            }
-        } else if self.flow.carrier != 0 {
-            self.life.began_on_lost_peer = self.peers.is_lost(self.flow.carrier);
-        }
-    }
-
-    /// Whether this replica may take the flow over. It leaves one to a peer that is about to close it, unless its own request has waited
-    /// too long.
-    fn may_claim(&self) -> bool {
-        let (carrier, receipts) = (self.flow.carrier, self.peers.receipts());
-        let is_closing = self.flow.term.unpack().intent() == Intent::Close;
-        let is_reserved = is_closing && !self.peers.is_lost(carrier) && !receipts.is_peer_retiring(carrier);
-        let is_overdue = self.life.order.is_some() && self.now >= from_tenths(self.life.asked) + ANSWER_TIMEOUT;
-        self.life.role == Role::Replica && !receipts.is_retiring && (!is_reserved || is_overdue)
-    }
-
-    fn claim(&mut self) {
-        let is_carrier_lost = self.peers.is_lost(self.flow.carrier);
-        let intent = if self.life.order.is_some() {
-            Intent::Close
-        } else {
-            Intent::Carry
-        };
-        self.flow.carrier = self.peers.own();
-        self.flow.term = self.flow.term.unpack().next(intent).pack();
-        self.commands
-            .extend((self.life.role == Role::Replica).then_some(Command::NoteTakeover));
-        self.await_answers();
-        self.publish();
-        if is_carrier_lost {
-            self.doubt_after_gap();
-        }
-    }
-
-    fn await_answers(&mut self) {
-        (self.life.role, self.life.asked) = (Role::Claimant, tenths(self.now) + 1);
-    }
-
-    fn publish(&mut self) {
-        if !self.flow.has(flag::UNREPLICATED) {
-            (self.life.published, self.life.has_news) = (tenths(self.now), false);
-            if !self.commands.contains(&Command::Publish) {
-                self.commands.push(Command::Publish);
-            }
-        }
-    }
-
-    fn report(&mut self, event: session::Event) {
-        self.commands.push(Command::Report(event));
-    }
-
-    fn operate(&mut self, code: Code) {
-        self.commands.push(Command::Operate(code));
-    }
-
-    fn visit_at(&mut self, time: i64) {
-        self.life.due = tenths(time).saturating_add(1);
+        let due = next_tenth(now + GRACE);
+        self.stage = Stage::Unlinked { due };
     }
 }

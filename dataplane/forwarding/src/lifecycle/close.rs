@@ -2,17 +2,33 @@
 
 use std::time::Duration;
 
-use super::{Command, End, Listing, Peers, Phase, Role, Step, tenths};
+use super::stage::{Listing, Open, OpenOutcome, Teardown};
+use super::step::Step;
+use super::{Command, End, Peers};
 use crate::abi::{Code, FROM_CLIENT, FROM_ENDPOINT, flag, mode};
 use crate::lifetime::{self, SECOND};
-use crate::session::{Event, Reason};
+use crate::session::Reason;
 
-impl<P: Peers> Step<'_, P> {
-    /// Whether the flow may close now. If another node may have counts that nothing else shows, this asks for them first.
-    pub(super) fn has_answers(&mut self) -> bool {
+/// Whether a step has reported the start of the session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Start {
+    InThisStep,
+    NotInThisStep,
+}
+
+/// Whether a carrier has all counts that its peers have of a flow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Answers {
+    Complete,
+    Awaited,
+}
+
+impl<P: Peers> Step<'_, Open, P> {
+    /// Precedes a close. If another node may have counts that nothing else shows, this asks for them.
+    pub(super) fn collect_answers(&mut self) -> Answers {
         let flow = &*self.flow;
         if !flow.is_session() || flow.has(flag::UNREPLICATED) {
-            return true;
+            return Answers::Complete;
         }
         // Counts follow the sequence numbers, so two FINs make them complete.
         let has_both_fins = flow.has(flag::FIN[FROM_CLIENT]) && flow.has(flag::FIN[FROM_ENDPOINT]);
@@ -20,57 +36,67 @@ impl<P: Peers> Step<'_, P> {
             flow.has(flag::RST[FROM_CLIENT] | flag::RST[FROM_ENDPOINT] | flag::UNLINKED) && !has_both_fins;
         let is_acknowledged = !flow.has(flag::HALF_OPEN) || flow.has(flag::UNVERIFIED_ACK);
         let has_replies = flow.is_tcp() && flow.mapping.mode == mode::NAT && is_acknowledged;
-        if is_cut_short && has_replies && self.life.phase != Phase::Ending && self.peers.is_shared(flow) {
-            self.life.phase = Phase::Ending;
+        if is_cut_short && has_replies && self.state.teardown != Teardown::CutShort && self.peers.is_shared(flow) {
+            self.state.teardown = Teardown::CutShort;
             self.await_answers();
             self.publish();
         }
-        self.life.may_close(self.now, self.peers)
+        if self.may_close() {
+            Answers::Complete
+        } else {
+            Answers::Awaited
+        }
     }
 
-    pub(super) fn close_on_request(&mut self, reason: Reason) {
+    pub(super) fn close_on_request(&mut self, reason: Reason) -> OpenOutcome {
         if !self.flow.is_open() {
-            return;
+            return OpenOutcome::Open;
         }
-        if !self.flow.is_session() || self.life.may_close(self.now, self.peers) {
-            return self.close(reason);
+        if !self.flow.is_session() || self.may_close() {
+            self.close(reason, Start::NotInThisStep);
+            return OpenOutcome::Closed;
         }
-        if self.life.order.is_none() {
-            (self.life.order, self.life.asked) = (Some(reason), tenths(self.now) + 1);
-            if self.life.role != Role::Replica || self.may_claim() {
+        if self.state.role.order().is_none() {
+            self.state.role = self.state.role.with_order(reason, self.now);
+            if self.state.role.is_carrier() || self.may_claim() {
                 self.claim();
             }
         }
         self.visit_at(self.now);
         self.flow.flags |= flag::CHANGED;
+        OpenOutcome::Open
     }
 
     /// The program has given the flow's tuple to a new connection, or has evicted it.
-    pub(super) fn end_replaced(&mut self) {
+    pub(super) fn end_replaced(&mut self, start: Start) -> OpenOutcome {
         let flow = *self.flow;
-        let seen = lifetime::ending(&flow).or(flow.has(flag::FIN[FROM_CLIENT]).then_some(Reason::ClientFin));
-        if flow.has(flag::CLOSED) || flow.is_affinity_entry() {
-            // There is nothing to report.
-        } else if self.life.role == Role::Replica {
+        if flow.is_affinity_entry() {
+            return OpenOutcome::Unlinked;
+        }
+        if !self.state.role.is_carrier() {
             // A connection that begins in the proxy has no flow that would replace the carrier's.
-            if self.life.has_news && flow.is_tcp() {
+            if self.state.has_news && flow.is_tcp() {
                 self.publish();
             }
-        } else if !self.has_answers() {
-            return self.visit_at(self.now);
-        } else {
-            self.close(match (flow.has(flag::REDISPATCHED), flow.is_tcp()) {
-                (true, true) => Reason::ConnectFailed,
-                (_, false) if flow.has(flag::EVICTED) => Reason::IdleTimeout,
-                (_, false) => Reason::EndpointGone,
-                (false, true) => seen.unwrap_or(Reason::EndNotSeen),
-            });
+            return OpenOutcome::Unlinked;
         }
-        self.life.free_soon(self.now);
+        if self.collect_answers() == Answers::Awaited {
+            self.visit_at(self.now);
+            return OpenOutcome::Open;
+        }
+        let seen = lifetime::ending(&flow).or(flow.has(flag::FIN[FROM_CLIENT]).then_some(Reason::ClientFin));
+        let reason = match (flow.has(flag::REDISPATCHED), flow.is_tcp()) {
+            (true, true) => Reason::ConnectFailed,
+            (_, false) if flow.has(flag::EVICTED) => Reason::IdleTimeout,
+            (_, false) => Reason::EndpointGone,
+            (false, true) => seen.unwrap_or(Reason::EndNotSeen),
+        };
+        self.close(reason, start);
+        OpenOutcome::Unlinked
     }
 
     /// Ends the session here and on the peers.
-    pub(super) fn close(&mut self, reason: Reason) {
+    pub(super) fn close(&mut self, reason: Reason, start: Start) {
         let flow = *self.flow;
         let lingers = flow.is_tcp() && !flow.has(flag::HALF_OPEN | flag::UNLINKED);
         let has_ended = lifetime::ending(&flow).is_some();
@@ -83,11 +109,10 @@ impl<P: Peers> Step<'_, P> {
             | flag::CHANGED
             | if aborts { flag::ABORTED } else { 0 }
             | if has_expired { flag::EXPIRED } else { 0 };
-        self.commands.push(Command::StartLinger);
+        self.emit(Command::StartLinger);
         self.publish();
-        self.life.published = tenths(self.now);
         if (aborts || fails_client) && self.peers.holds(&flow) {
-            self.commands.push(Command::ResetBothSides);
+            self.emit(Command::ResetBothSides);
         }
         self.log(reason);
         if flow.has(flag::STICKY) {
@@ -95,7 +120,7 @@ impl<P: Peers> Step<'_, P> {
         }
         if !lingers {
             self.operate(Code::Unlink);
-        } else if flow.has(flag::COUNTED) || !self.commands.contains(&Command::Report(Event::Opened)) {
+        } else if flow.has(flag::COUNTED) || start == Start::NotInThisStep {
             // Unless the flow is new, an earlier operation may be about to count it.
             self.operate(Code::Release);
         }
@@ -103,7 +128,7 @@ impl<P: Peers> Step<'_, P> {
 
     /// Leaves the flow as it is, because a node that this one cannot reach may take it over.
     pub(super) fn log_at_shutdown(&mut self) {
-        if self.life.is_listed() {
+        if self.state.listing == Listing::Listed {
             self.log(lifetime::ending(self.flow).unwrap_or(Reason::NodeShutdown));
         }
     }
@@ -113,7 +138,7 @@ impl<P: Peers> Step<'_, P> {
     fn may_await_fin(&self, side: usize) -> bool {
         let flow = &*self.flow;
         let is_recent = flow.has(flag::SEEN[side]) && self.now < flow.seen + SECOND;
-        let has_changed_nodes = side == FROM_ENDPOINT && self.life.has_replies_elsewhere;
+        let has_changed_nodes = side == FROM_ENDPOINT && self.state.has_replies_elsewhere;
         let has_sign = flow.has(flag::FIN[1 - side]) || has_changed_nodes;
         flow.has(flag::ABORTED) && is_recent && has_sign && self.peers.is_shared(flow)
     }
@@ -123,7 +148,7 @@ impl<P: Peers> Step<'_, P> {
             .explain_reset(reason)
             .map_or((reason, None), |(reason, time)| (reason, Some(time)));
         // The lost node may have seen the rest of its handshake.
-        if last_known.is_some() && self.life.listing == Listing::Unlisted {
+        if last_known.is_some() && self.state.listing == Listing::Unlisted {
             self.resume();
         }
         let flow = &*self.flow;
@@ -135,12 +160,13 @@ impl<P: Peers> Step<'_, P> {
             flow.bytes[side].saturating_sub((may_lack_fin && !flow.has(flag::FIN[side])).into())
         });
         let until = |end: i64| Duration::from_nanos(u64::try_from(end - flow.created).unwrap_or(0));
-        self.commands.push(Command::Log(End {
+        self.emit(Command::Log(End {
             reason,
-            was_listed: self.life.is_listed(),
+            was_listed: self.state.listing == Listing::Listed,
             duration: last_known.map(until).or(lifetime::duration(flow, reason)),
             bytes,
         }));
-        (self.life.listing, self.life.order) = (Listing::Unlisted, None);
+        self.state.listing = Listing::Unlisted;
+        self.state.role = self.state.role.without_order();
     }
 }

@@ -4,7 +4,9 @@
 //! silent, its client gets keepalive probes. A client without the connection resets it. One in TIME-WAIT answers with an ACK, which the
 //! endpoint resets. A live connection only exchanges ACKs. The answers show that the connection has ended, and not how.
 
-use super::{Command, Life, Listing, Peers, Phase, Role, Step};
+use super::stage::{Listing, Open, Teardown};
+use super::step::Step;
+use super::{Command, Life, Peers};
 use crate::abi::{Code, FROM_CLIENT, FROM_ENDPOINT, Flow, flag, mode};
 use crate::lifetime::{self, SECOND};
 use crate::session::Reason;
@@ -110,33 +112,39 @@ fn can_be_probed(flow: &Flow) -> bool {
     flow.is_tcp() && flow.is_session() && !flow.is_pending() && !has_ended
 }
 
+/// Whether some of a flow's packets may have passed a node whose reports are missing.
+pub(super) fn lacks_reports(flow: &Flow, began_on_lost_peer: bool, peers: &impl Peers) -> bool {
+    let gap = peers.receipts().gap();
+    let is_in_gap = gap.is_some_and(|gap| began_on_lost_peer || flow.created < gap.noticed);
+    is_in_gap && peers.is_shared(flow)
+}
+
 impl Life {
     /// Whether the flow's latest packets may have passed a lost node, because none has come since.
     pub(crate) fn may_lack_latest_packets(&self, flow: &Flow) -> bool {
-        (self.doubt.as_ref()).is_some_and(|doubt| doubt.follows_gap && doubt.packets == flow.packets)
+        let doubt = self.stage.open().and_then(|open| open.doubt.as_ref());
+        doubt.is_some_and(|doubt| doubt.follows_gap && doubt.packets == flow.packets)
     }
 }
 
-impl<P: Peers> Step<'_, P> {
-    /// Whether some of the flow's packets may have passed a node whose reports are missing.
+impl<P: Peers> Step<'_, Open, P> {
     pub(super) fn lacks_reports(&self) -> bool {
-        let gap = self.peers.receipts().gap();
-        let is_in_gap = gap.is_some_and(|gap| self.life.began_on_lost_peer || self.flow.created < gap.noticed);
-        is_in_gap && self.peers.is_shared(self.flow)
+        lacks_reports(self.flow, self.state.began_on_lost_peer, self.peers)
     }
 
     /// Doubts a flow once after each gap in the reports, and again when one side closes.
     pub(super) fn check_for_gaps(&mut self) {
-        let is_own_handshake = self.life.listing == Listing::New;
-        if self.life.role == Role::Replica || is_own_handshake || !can_be_probed(self.flow) {
+        let is_own_handshake = self.state.listing == Listing::New;
+        if !self.state.role.is_carrier() || is_own_handshake || !can_be_probed(self.flow) {
             return;
         }
         let gap = self.peers.receipts().gap_number();
-        let is_new_gap = std::mem::replace(&mut self.life.checked_gap, gap) != gap;
-        let has_half_closed =
-            self.life.phase == Phase::Open && is_half_closed(self.flow) && lifetime::ending(self.flow).is_none();
+        let is_new_gap = std::mem::replace(&mut self.state.checked_gap, gap) != gap;
+        let has_half_closed = self.state.teardown == Teardown::NotBegun
+            && is_half_closed(self.flow)
+            && lifetime::ending(self.flow).is_none();
         if has_half_closed {
-            self.life.phase = Phase::HalfClosed;
+            self.state.teardown = Teardown::HalfClosed;
         }
         let may_miss_fin = || self.flow.has(flag::FIN[FROM_CLIENT]) && self.peers.may_miss_replies(self.flow);
         if ((is_new_gap || has_half_closed) && self.lacks_reports()) || (has_half_closed && may_miss_fin()) {
@@ -154,7 +162,7 @@ impl<P: Peers> Step<'_, P> {
             .last_known
             .max(self.peers.receipts().gap().map_or(i64::MIN, |gap| gap.began));
         if let Some(earlier) = self
-            .life
+            .state
             .doubt
             .as_ref()
             .filter(|earlier| earlier.has_only_answers(self.flow, ANSWERS_TO_PEERS))
@@ -166,12 +174,12 @@ impl<P: Peers> Step<'_, P> {
     }
 
     fn is_own_handshake(&self) -> bool {
-        self.life.listing == Listing::New && self.flow.has(flag::HALF_OPEN)
+        self.state.listing == Listing::New && self.flow.has(flag::HALF_OPEN)
     }
 
     fn set_doubt(&mut self, doubt: Doubt) {
-        self.commands.push(Command::SetTimer(doubt.due));
-        self.life.doubt = Some(Box::new(doubt));
+        self.emit(Command::SetTimer(doubt.due));
+        self.state.doubt = Some(Box::new(doubt));
     }
 
     pub(super) fn note_reset(&mut self, reset: Reset) {
@@ -182,10 +190,10 @@ impl<P: Peers> Step<'_, P> {
         {
             return;
         }
-        if self.life.doubt.is_none() {
+        if self.state.doubt.is_none() {
             self.set_doubt(Doubt::new(self.flow, self.now));
         }
-        if let Some(doubt) = &mut self.life.doubt {
+        if let Some(doubt) = &mut self.state.doubt {
             doubt.reset.get_or_insert(reset);
         }
         self.verify_reset();
@@ -198,7 +206,7 @@ impl<P: Peers> Step<'_, P> {
 
     /// A late report has raised the counts from these. Its packets are no sign of life.
     pub(super) fn ignore_earlier_packets(&mut self, before: [u64; 2]) {
-        if let Some(doubt) = &mut self.life.doubt {
+        if let Some(doubt) = &mut self.state.doubt {
             doubt.packets =
                 [0, 1].map(|side| doubt.packets[side] + self.flow.packets[side].saturating_sub(before[side]));
         }
@@ -210,7 +218,7 @@ impl<P: Peers> Step<'_, P> {
             direction,
             sequence,
             has_ack,
-        }) = self.life.doubt.as_ref().and_then(|doubt| doubt.reset)
+        }) = self.state.doubt.as_ref().and_then(|doubt| doubt.reset)
         else {
             return;
         };
@@ -231,25 +239,24 @@ impl<P: Peers> Step<'_, P> {
 
     pub(super) fn probe(&mut self) {
         let (flow, now, is_unverified) = (*self.flow, self.now, self.is_own_handshake());
-        let Some(doubt) = self.life.doubt.as_mut().filter(|doubt| doubt.due <= now) else {
+        let Some(doubt) = self.state.doubt.as_mut().filter(|doubt| doubt.due <= now) else {
             return;
         };
         if lifetime::ending(&flow).is_some() || !flow.is_open() {
             return;
         }
-        let action = match self.life.role {
-            Role::Replica => {
-                // The check starts over if the flow returns.
-                self.life.checked_gap = 0;
-                Action::Forget
-            }
-            _ if !can_be_probed(&flow) => Action::Forget,
+        let action = if !self.state.role.is_carrier() {
+            // The check starts over if the flow returns.
+            self.state.checked_gap = 0;
+            Action::Forget
+        } else if !can_be_probed(&flow) {
+            Action::Forget
+        } else if is_unverified || !self.peers.holds(&flow) {
             // The client's address may be forged. Or the answer would pass another node, which would take it for the client's own traffic.
-            _ if is_unverified || !self.peers.holds(&flow) => {
-                doubt.due = now + INTERVAL;
-                return self.commands.push(Command::SetTimer(doubt.due));
-            }
-            _ => doubt.next_action(&flow),
+            doubt.due = now + INTERVAL;
+            return self.emit(Command::SetTimer(now + INTERVAL));
+        } else {
+            doubt.next_action(&flow)
         };
         let pause = match action {
             Action::Probe => {
@@ -270,13 +277,15 @@ impl<P: Peers> Step<'_, P> {
                 if is_half_closed(&flow) { FAILOVER } else { INTERVAL }
             }
             Action::Forget => {
-                self.life.doubt = None;
+                self.state.doubt = None;
                 return;
             }
         };
         doubt.due = now + pause;
-        self.commands.extend((action != Action::Wait).then_some(Command::Probe));
-        self.commands.push(Command::SetTimer(doubt.due));
+        if action != Action::Wait {
+            self.emit(Command::Probe);
+        }
+        self.emit(Command::SetTimer(now + pause));
     }
 
     /// If the flow's reset only shows that the connection had ended before: the reason, and a time at which it still existed.
@@ -287,14 +296,14 @@ impl<P: Peers> Step<'_, P> {
         if has_closed && reason == Reason::ClientRst && flow.has(flag::NO_SOCKET) && self.peers.is_shared(flow) {
             return Some((
                 Reason::ClientFin,
-                self.life.doubt.as_ref().map_or(flow.seen, |doubt| doubt.last_known),
+                self.state.doubt.as_ref().map_or(flow.seen, |doubt| doubt.last_known),
             ));
         }
         let is_reset = matches!(reason, Reason::ClientRst | Reason::BackendRst | Reason::ConnectFailed);
         if !is_reset || !flow.has(flag::NO_SOCKET) {
             return None;
         }
-        let Some(doubt) = &self.life.doubt else {
+        let Some(doubt) = &self.state.doubt else {
             // It may answer the probe of a node that this one does not hear.
             let gap = self
                 .peers

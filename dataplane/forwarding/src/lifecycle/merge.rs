@@ -1,7 +1,10 @@
 //! Applies the copy of a flow from another node, or from the previous process.
 
+use super::role::Role;
+use super::stage::{Open, OpenOutcome};
+use super::step::Step;
 use super::visit::YOUNG;
-use super::{Command, Log, Peers, Role, Step, counts, tenths};
+use super::{Command, Log, Peers, counts};
 use crate::abi::{Code, FROM_CLIENT, FROM_ENDPOINT, Flow, flag};
 use crate::lifetime::{self, SECOND};
 use crate::term::Intent;
@@ -71,20 +74,13 @@ pub(crate) fn belongs_in_snapshot(flow: &Flow, own: u32) -> bool {
     flow.is_open() || (flow.carrier == own && flow.has(flag::CLOSED) && has_ended)
 }
 
-impl<P: Peers> Step<'_, P> {
-    pub(super) fn merge(&mut self, remote: &Flow, was_in_snapshot: bool) {
+impl<P: Peers> Step<'_, Open, P> {
+    pub(super) fn merge(&mut self, remote: &Flow, was_in_snapshot: bool) -> OpenOutcome {
         let own = *self.flow;
-        if own.has(flag::CLOSED) {
-            // The carrier may have been lost before every peer had read its close.
-            if remote.is_open() && own.is_closed_for_good() && self.lacks_reports() {
-                self.commands.push(Command::Publish);
-            }
-            return;
-        }
         // The other node has counted these in its metrics.
         let gained = counts::merge(self.flow, remote);
-        self.life.accounted = [0, 1].map(|side| self.life.accounted[side] + gained[side]);
-        self.life.has_replies_elsewhere |= gained[FROM_ENDPOINT] > 0;
+        self.add_accounted(gained);
+        self.state.has_replies_elsewhere |= gained[FROM_ENDPOINT] > 0;
         self.flow.flags |= remote.flags & SHARED | flag::CHANGED;
         if remote.seen <= own.seen {
             self.ignore_earlier_packets(own.packets);
@@ -93,7 +89,7 @@ impl<P: Peers> Step<'_, P> {
             // Taking the flow over announces it again. A FIN that only the other node has seen still counts.
             self.flow.term = own.term.unpack().max(remote.term.unpack()).pack();
             self.flow.flags |= flag::ACTIVE[FROM_CLIENT];
-            return;
+            return OpenOutcome::Open;
         }
         if remote.seen > own.seen {
             self.flow.seen = remote.seen;
@@ -101,10 +97,12 @@ impl<P: Peers> Step<'_, P> {
             self.flow.flags &= !(flag::STRAY_SYN | flag::SECOND_STRAY_SYN);
         }
         // A claimant also gains what the earlier carrier counted long ago.
-        if self.life.may_close(self.now, self.peers) {
+        if self.may_close() {
             self.measure(gained);
         }
-        let has_lost_flow = self.follow_claim(remote);
+        let was_carrier = self.state.role.is_carrier();
+        self.follow_claim(remote);
+        let has_lost_flow = was_carrier && !self.state.role.is_carrier();
         if own.has(flag::HALF_OPEN) && !remote.has(flag::HALF_OPEN) {
             self.flow.flags &= !(flag::HALF_OPEN | flag::UNVERIFIED_ACK);
             self.operate(Code::Establish);
@@ -112,57 +110,57 @@ impl<P: Peers> Step<'_, P> {
             self.flow.flags |= remote.flags & flag::UNVERIFIED_ACK;
         }
         if remote.has(flag::CLOSED) {
-            return self.follow_close(remote, was_in_snapshot);
+            self.follow_close(remote, was_in_snapshot);
+            return OpenOutcome::Closed;
         }
         self.verify_reset();
         // The peer waits for this node's counts, and for an end that only this node has seen.
-        let has_news = self.life.has_news || own.has(flag::ANY_ACTIVE);
+        let has_news = self.state.has_news || own.has(flag::ANY_ACTIVE);
         // A claimant may have missed the last report of a lost carrier.
         let has_missed_end = remote.term.unpack() > own.term.unpack() && own.flags & SHARED & !remote.flags != 0;
         if has_missed_end || (has_news && (has_lost_flow || lifetime::ending(remote).is_some())) {
             self.publish();
         }
+        OpenOutcome::Open
     }
 
-    /// Returns whether this node has ceased to carry the flow.
-    fn follow_claim(&mut self, remote: &Flow) -> bool {
+    fn follow_claim(&mut self, remote: &Flow) {
         if (remote.term.unpack(), remote.carrier) <= (self.flow.term.unpack(), self.flow.carrier) {
-            return false;
+            return;
         }
         (self.flow.term, self.flow.carrier) = (remote.term, remote.carrier);
         if self.flow.is_open() {
             self.operate(Code::CountReplica);
         }
         if remote.carrier != self.peers.own() {
-            return std::mem::replace(&mut self.life.role, Role::Replica) != Role::Replica;
+            self.state.role = self.state.role.superseded();
+            return;
         }
         // It is from an earlier process of this node. The peers read this table anew, and so see the claim.
         if remote.was_taken_over() {
             self.await_answers();
         } else {
-            self.life.role = Role::Carrier;
+            self.state.role = Role::CREATOR;
         }
         if self.now < self.flow.created + YOUNG {
             self.publish();
         }
-        false
     }
 
     fn follow_close(&mut self, remote: &Flow, was_in_snapshot: bool) {
         let lingers = remote.is_tcp() && !remote.has(flag::HALF_OPEN);
         // A peer that has forgotten the flow may have got it back from this node: from its snapshot, from a takeover during a partition,
         // or from any report if the flow does not linger.
-        let may_return = was_in_snapshot || (self.life.published > 0 && (self.flow.was_taken_over() || !lingers));
+        let may_return = was_in_snapshot || (self.state.published > 0 && (self.flow.was_taken_over() || !lingers));
         self.flow.flags |= remote.flags & (flag::CLOSED | flag::ABORTED | flag::EXPIRED);
-        self.commands.push(Command::StartLinger);
+        self.emit(Command::StartLinger);
         // The address may have left the carrier, which could then not send them. One that has it may have sent a FIN instead.
         if remote.has(flag::ABORTED) && self.peers.adopts(remote) {
-            self.commands.push(Command::ResetBothSides);
+            self.emit(Command::ResetBothSides);
         }
         if may_return {
             self.publish();
         }
-        (self.life.published, self.life.order) = (tenths(self.now), None);
         if !lingers || self.flow.has(flag::COUNTED) {
             self.operate(if lingers { Code::Release } else { Code::Unlink });
         }

@@ -2,7 +2,9 @@
 
 use guideway_plan::session::RateMeter;
 
-use super::{Life, Peers, Step};
+use super::stage::{Listing, Open};
+use super::step::Step;
+use super::{Life, Peers, new_bytes};
 use crate::abi::Flow;
 
 fn milliseconds(time: i64) -> u64 {
@@ -24,34 +26,30 @@ fn measured(meter: Option<RateMeter>, flow: &Flow, bytes: [u64; 2]) -> RateMeter
 impl Life {
     /// Bytes per second from the client and from the endpoint, with the bytes since the last visit.
     pub(crate) fn rates(&self, flow: &Flow, now: i64) -> [u64; 2] {
-        let meter = self.meter.as_deref().copied();
-        let meter = match self.new_bytes(flow) {
+        let meter = self.stage.open().and_then(|open| open.meter.as_deref().copied());
+        let meter = match new_bytes(flow, self.accounted) {
             [0, 0] => meter.unwrap_or_default(),
             bytes => measured(meter, flow, bytes),
         };
         meter.rates(milliseconds(now))
     }
-
-    /// The bytes that no node's metrics include yet.
-    pub(super) fn new_bytes(&self, flow: &Flow) -> [u64; 2] {
-        [0, 1].map(|side| flow.bytes[side].saturating_sub(self.accounted[side]))
-    }
 }
 
-impl<P: Peers> Step<'_, P> {
+impl<P: Peers> Step<'_, Open, P> {
     /// Most connections have ended by their first visit, and never get a meter.
     pub(super) fn measure(&mut self, bytes: [u64; 2]) {
-        if bytes == [0; 2] || !self.life.is_listed() || crate::lifetime::ending(self.flow).is_some() {
+        if bytes == [0; 2] || self.state.listing != Listing::Listed || crate::lifetime::ending(self.flow).is_some() {
             return;
         }
-        let meter = measured(self.life.meter.as_deref().copied(), self.flow, bytes);
-        **self.life.meter.get_or_insert_default() = meter;
+        let meter = measured(self.state.meter.as_deref().copied(), self.flow, bytes);
+        **self.state.meter.get_or_insert_default() = meter;
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::lifecycle::stage::Stage;
     use crate::lifetime::SECOND;
     use crate::term::{Intent, Term};
 
@@ -63,10 +61,15 @@ mod tests {
             bytes: [60_000_000, 0],
             ..Flow::default()
         };
-        let mut life = Life::default();
-        assert_eq!(life.rates(&flow, flow.seen), [0; 2]);
-        life.meter = Some(Box::new(measured(None, &flow, flow.bytes)));
-        life.accounted = flow.bytes;
+        assert_eq!(Life::default().rates(&flow, flow.seen), [0; 2]);
+        let open = Open {
+            meter: Some(Box::new(measured(None, &flow, flow.bytes))),
+            ..Open::REPLICA
+        };
+        let life = Life {
+            accounted: flow.bytes,
+            stage: Stage::Open(open),
+        };
         (flow.seen, flow.bytes) = (101 * SECOND, [60_001_000, 50]);
         assert_eq!(life.rates(&flow, flow.seen), [1000, 50]);
         assert_eq!(life.rates(&flow, flow.seen + 3 * SECOND), [0; 2]);

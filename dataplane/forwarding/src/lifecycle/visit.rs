@@ -1,6 +1,10 @@
 //! A visit of the sweep: takes a flow over, counts it, and decides whether it ends and when the peers hear of it.
 
-use super::{Listing, Peers, Phase, Role, Step, from_tenths};
+use super::close::{Answers, Start};
+use super::role::Role;
+use super::stage::{Listing, Open, OpenOutcome};
+use super::step::Step;
+use super::{Peers, from_tenths};
 use crate::abi::{Code, FROM_CLIENT, FROM_ENDPOINT, flag};
 use crate::lifetime::{self, FlowSettings, SECOND, Situation, Verdict};
 use crate::session::Event;
@@ -13,65 +17,63 @@ const REPLICA_REPORT_INTERVAL: i64 = SECOND / 2;
 /// A flow this young when its carrier is lost may not have reached every node.
 pub(super) const YOUNG: i64 = 15 * SECOND;
 
-impl<P: Peers> Step<'_, P> {
-    pub(super) fn visit(&mut self, before: u32, settings: &FlowSettings, situation: &Situation) {
+impl<P: Peers> Step<'_, Open, P> {
+    pub(super) fn visit(&mut self, before: u32, settings: &FlowSettings, situation: &Situation) -> OpenOutcome {
         let is_active = before & flag::ANY_ACTIVE != 0;
-        self.life.has_news |= is_active;
-        self.life.is_quiet = !is_active;
+        self.state.has_news |= is_active;
+        self.state.is_quiet = !is_active;
         if self.flow.is_open() {
             self.follow_open_flow(before);
         }
-        if self.flow.is_session() {
-            self.account(before);
-        }
+        let start = self.account(before);
         if self.flow.has(flag::UNLINKED) {
-            return self.end_replaced();
-        }
-        if self.flow.has(flag::CLOSED) {
-            return self.linger(situation.longest_linger);
+            return self.end_replaced(start);
         }
         self.check_for_gaps();
+        if let Role::Claimant { ends_by_silence, .. } | Role::Creator { ends_by_silence } = &mut self.state.role {
+            *ends_by_silence = lifetime::is_half_closed(self.flow);
+        }
+        let order = self.state.role.order();
         let situation = Situation {
-            is_carrier: self.life.role != Role::Replica,
+            is_carrier: self.state.role.is_carrier(),
             ..*situation
         };
-        self.life.ends_by_silence = situation.is_carrier && lifetime::is_half_closed(self.flow);
-        let verdict = match self.life.order {
+        let verdict = match order {
             Some(reason) if situation.is_carrier => Verdict::Close(reason),
             _ => lifetime::judge(self.flow, settings, &situation),
         };
-        let is_demanded = self.life.order.or(settings.gone).is_some();
+        let is_demanded = order.or(settings.gone).is_some();
         let due = match verdict {
-            Verdict::Forget => return self.operate(Code::Unlink),
+            Verdict::Forget => {
+                self.operate(Code::Unlink);
+                return OpenOutcome::Open;
+            }
             // A node that stops leaves its flows to the peers, which could not tell whether it has logged one.
             Verdict::Close(_) if self.peers.receipts().is_retiring && !is_demanded => self.now + ACTIVE_INTERVAL,
-            Verdict::Close(reason) if self.has_answers() => return self.close(reason),
-            Verdict::Close(_) => self.now,
+            Verdict::Close(reason) => match self.collect_answers() {
+                Answers::Complete => {
+                    self.close(reason, start);
+                    return OpenOutcome::Closed;
+                }
+                Answers::Awaited => self.now,
+            },
             Verdict::Keep(due) => due,
         };
-        let latest = self.now
-            + if is_active || self.life.order.is_some() {
-                ACTIVE_INTERVAL
-            } else {
-                IDLE_INTERVAL
-            };
+        let interval = if is_active || order.is_some() {
+            ACTIVE_INTERVAL
+        } else {
+            IDLE_INTERVAL
+        };
         let report_due = self.replicate(before, settings);
-        self.visit_at(due.min(latest).min(report_due));
-    }
-
-    pub(super) fn linger(&mut self, longest: Option<i64>) {
-        let closed = (self.life.published > 0).then(|| from_tenths(self.life.published));
-        let end = lifetime::end_of_linger(self.flow, closed.unwrap_or(self.flow.seen), longest);
-        if self.now >= end {
-            self.operate(Code::Unlink);
-        }
-        (self.life.phase, self.life.doubt) = (Phase::Lingering, None);
-        self.visit_at(end);
+        self.visit_at(due.min(self.now + interval).min(report_due));
+        OpenOutcome::Open
     }
 
     fn follow_open_flow(&mut self, before: u32) {
         if self.may_claim()
-            && (before & flag::ACTIVE[FROM_CLIENT] != 0 || self.life.order.is_some() || self.peers.adopts(self.flow))
+            && (before & flag::ACTIVE[FROM_CLIENT] != 0
+                || self.state.role.order().is_some()
+                || self.peers.adopts(self.flow))
         {
             self.claim();
         }
@@ -92,28 +94,26 @@ impl<P: Peers> Step<'_, P> {
     }
 
     /// Reports a session's start, its bytes, and that it has come or gone.
-    fn account(&mut self, before: u32) {
+    fn account(&mut self, before: u32) -> Start {
+        let mut start = Start::NotInThisStep;
+        if !self.flow.is_session() {
+            return start;
+        }
         let is_established = !self.flow.has(flag::HALF_OPEN);
-        let is_carried = self.life.role != Role::Replica && !self.flow.has(flag::CLOSED);
-        match self.life.listing {
+        let is_carried = self.state.role.is_carrier();
+        match self.state.listing {
             Listing::New if is_established => {
-                self.life.listing = Listing::Listed;
-                self.report(Event::Opened);
-                if self.flow.is_tcp() {
-                    self.report(Event::Connected(None));
-                }
+                self.state.listing = Listing::Listed;
+                self.report_opened();
+                start = Start::InThisStep;
             }
             Listing::Unlisted if is_established && is_carried => self.resume(),
             Listing::New | Listing::Unlisted | Listing::Listed => {}
         }
-        let new_bytes = self.life.new_bytes(self.flow);
+        let new_bytes = self.report_new_bytes();
         self.measure(new_bytes);
-        if new_bytes != [0; 2] {
-            self.life.accounted = [FROM_CLIENT, FROM_ENDPOINT].map(|side| self.life.accounted[side] + new_bytes[side]);
-            self.report(Event::Transferred(new_bytes));
-        }
-        if !is_carried && self.life.listing == Listing::Listed {
-            (self.life.listing, self.life.meter) = (Listing::Unlisted, None);
+        if !is_carried && self.state.listing == Listing::Listed {
+            (self.state.listing, self.state.meter) = (Listing::Unlisted, None);
             self.report(Event::Released);
         }
         // Passive health checks hear of a refusal, and of a reply through another node.
@@ -124,10 +124,11 @@ impl<P: Peers> Step<'_, P> {
                 self.report(Event::Answered);
             }
         }
+        start
     }
 
     pub(super) fn resume(&mut self) {
-        self.life.listing = Listing::Listed;
+        self.state.listing = Listing::Listed;
         self.report(Event::Resumed);
         self.operate(Code::Adopt);
     }
@@ -135,19 +136,20 @@ impl<P: Peers> Step<'_, P> {
     /// Publishes the flow if the peers need to hear of it. Returns when that is due next.
     fn replicate(&mut self, before: u32, settings: &FlowSettings) -> i64 {
         let is_orphan = self.now < self.flow.created + YOUNG && self.peers.is_lost(self.flow.carrier);
-        if is_orphan && !std::mem::replace(&mut self.life.is_relayed, true) {
+        if is_orphan && !self.state.is_relayed {
+            self.state.is_relayed = true;
             self.publish();
         }
-        if !self.life.has_news || self.flow.has(flag::UNREPLICATED) {
+        if !self.state.has_news || self.flow.has(flag::UNREPLICATED) {
             return i64::MAX;
         }
-        let interval = match self.life.role {
-            Role::Replica => settings.report_interval().min(REPLICA_REPORT_INTERVAL),
-            Role::Claimant | Role::Carrier => settings.report_interval(),
+        let interval = match self.state.role {
+            Role::Replica | Role::Deferring { .. } => settings.report_interval().min(REPLICA_REPORT_INTERVAL),
+            Role::Claimant { .. } | Role::Creator { .. } => settings.report_interval(),
         };
-        let due = from_tenths(self.life.published) + interval;
+        let due = from_tenths(self.state.published) + interval;
         let has_changed = before & flag::CHANGED != 0 && before & flag::ANY_ACTIVE != 0;
-        if has_changed || self.life.published == 0 || self.now >= due || self.peers.receipts().is_retiring {
+        if has_changed || self.state.published == 0 || self.now >= due || self.peers.receipts().is_retiring {
             self.publish();
             return i64::MAX;
         }

@@ -11,7 +11,7 @@ use crate::engine::services::Services;
 use crate::engine::source_choice::SourceChoice;
 use crate::engine::{Engine, FlowTable, Program, now, number};
 use crate::kernel::DirtySlots;
-use crate::lifecycle::{Life, Phase, tenths};
+use crate::lifecycle::{Life, tenths};
 use crate::turnover::Swept;
 
 /// Slots that are swept under one lock. A slice ends early once it has so many to read that their reports would not fit into the cache.
@@ -208,7 +208,7 @@ impl FlowTable {
                     continue;
                 };
                 let is_due = tracked.kind != Kind::Free && sweep.is_due(&tracked.life, now);
-                let is_waiting = matches!(tracked.life.phase(), Phase::Lingering | Phase::Unlinked);
+                let is_waiting = tracked.life.is_lingering() || tracked.life.is_unlinked();
                 if reads_all || is_due || (is_dirty && !is_waiting) {
                     slots.push(slot);
                 } else {
@@ -246,7 +246,7 @@ impl FlowTable {
         if let Some(census) = &mut sweep.census {
             census.add(&cell.read());
         }
-        if tracked.life.phase() == Phase::Unlinked {
+        if tracked.life.is_unlinked() {
             if is_due {
                 self.floods.release(tracked, pass.now - cell.created.load(Relaxed));
                 *tracked = Tracked::default();

@@ -8,12 +8,12 @@ use super::tracked::{Kind, Tracked};
 use crate::abi::{Code, FROM_CLIENT, Flow, Operation, flag};
 use crate::engine::services::Service;
 use crate::engine::{FlowTable, Program, number};
-use crate::lifecycle::{Event, Phase};
+use crate::lifecycle::Event;
 use crate::lifetime::{SECOND, Situation};
 
 impl FlowTable {
     pub(in crate::engine) fn visit(&mut self, pass: &mut Pass<'_>, slot: u32) {
-        if Tracked::of(&mut self.tracked, slot).life.phase() == Phase::Unlinked {
+        if Tracked::of(&mut self.tracked, slot).life.is_unlinked() {
             return;
         }
         self.merge_if_replaced(pass, slot);

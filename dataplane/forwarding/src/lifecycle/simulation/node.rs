@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::program;
 use crate::abi::{Code, Flow, flag, mode};
 use crate::lifecycle::{
-    self, Arrival, Command, Event, Life, Log, Origin, Peers, Phase, Progress, Receipt, Receipts, belongs_in_snapshot,
-    tenths,
+    self, Arrival, Command, Event, Life, Log, Origin, Peers, Progress, Receipt, Receipts, belongs_in_snapshot, tenths,
 };
 use crate::lifetime::{FlowSettings, SECOND, Situation};
 
@@ -189,11 +188,7 @@ impl Node {
     }
 
     pub(super) fn visit(&mut self, id: u64, now: i64) {
-        let Some((flow, life)) = self
-            .table
-            .get_mut(&id)
-            .filter(|(_, life)| life.phase() != Phase::Unlinked)
-        else {
+        let Some((flow, life)) = self.table.get_mut(&id).filter(|(_, life)| !life.is_unlinked()) else {
             return;
         };
         let before = flow.flags;
@@ -233,10 +228,10 @@ impl Node {
             self.timers.pop_first();
             self.step(id, Event::Timer, now);
         }
-        self.table.retain(|_, (_, life)| life.phase() != Phase::Unlinked);
+        self.table.retain(|_, (_, life)| !life.is_unlinked());
         let is_full = std::mem::take(&mut self.needs_full_sweep);
         let is_wanted = |(flow, life): &(Flow, Life)| {
-            is_full || life.is_due(tenths(now)) || (life.phase() != Phase::Lingering && life.is_woken_by(flow.flags))
+            is_full || life.is_due(tenths(now)) || (!life.is_lingering() && life.is_woken_by(flow.flags))
         };
         for id in Vec::from_iter(self.table.iter().filter(|(_, slot)| is_wanted(slot)).map(|(id, _)| *id)) {
             self.visit(id, now);
