@@ -5,6 +5,7 @@
 
 mod clients;
 mod cluster;
+mod outage;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -14,19 +15,17 @@ use guideway_maglev::{Seed, hash};
 use guideway_resources::resource::{RebalancePhase, RebalanceStatus};
 
 use self::clients::Clients;
-use self::cluster::{Cluster, DETECTION_MS};
+use self::cluster::Cluster;
+use self::outage::{End, Outage};
 use crate::action::NODES;
 
 const TICK_MS: u64 = 100;
 const ROUND_MS: u64 = 1000;
 
-/// How long after the loss of a node is detected the clients' idle times mean nothing.
-const RECOVERY_MS: u64 = 10_000;
-
 /// Far longer than any drawn Rebalance needs.
 const DEADLINE_MS: u64 = 900_000;
 
-/// A condition under which balance is out of reach.
+/// A condition under which balance is hard or impossible to reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Obstacle {
     /// The route has client-IP affinity.
@@ -39,6 +38,8 @@ pub enum Obstacle {
     NoReconnects,
     /// A live node sends no counts.
     Unresponsive,
+    /// A node is lost and comes back, again and again.
+    Flapping,
     /// The route has DirectReturn, and its listener is flooded.
     Flooded,
     /// The route is deleted after the Rebalance was created.
@@ -122,32 +123,44 @@ pub fn run(seed: u64, obstacle: Option<Obstacle>, control: Option<Control>) -> R
     };
     let connections = run.clients.counts().iter().sum();
     let loses_node = obstacle.is_none() && control.is_none() && run.draws.below(4) == 0;
-    let node_lost_at = loses_node.then(|| (2 + run.draws.below(4)) * ROUND_MS + TICK_MS);
+    let outages = match obstacle {
+        Some(Obstacle::Flapping) => Outage::flapping(&mut run.draws),
+        _ => Vec::from_iter(loses_node.then(|| Outage::lasting(&mut run.draws))),
+    };
     for now in (0..DEADLINE_MS / TICK_MS).map(|tick| tick * TICK_MS) {
-        if node_lost_at == Some(now) {
-            run.planner = None;
-            run.cluster.lose_node(0, now);
-            run.clients.lose_node(0, now, &mut run.draws);
-        }
+        outages.iter().for_each(|outage| run.follow(*outage, now));
         run.cluster.advance(now);
         run.clients.reconnect(&run.cluster, now, &mut run.draws);
         if now.is_multiple_of(ROUND_MS) {
             let closed = run.clients.closed();
             run.round(now)?;
-            let is_recovering =
-                node_lost_at.is_some_and(|lost| (lost..lost + DETECTION_MS + RECOVERY_MS).contains(&now));
+            let is_recovering = outages.iter().any(|outage| outage.is_recovering(now));
             if is_recovering && run.clients.closed() > closed {
                 return Err(Violation::ClosedDuringRecovery);
             }
         }
         if run.cluster.rebalance().is_finished() {
-            return run.finish(&weights, connections, loses_node, now);
+            return run.finish(&weights, connections, !outages.is_empty(), now);
         }
     }
     Err(Violation::Unfinished)
 }
 
 impl Run {
+    /// The lost node is the leader, so the next one knows only the replicated state.
+    fn follow(&mut self, outage: Outage, now: u64) {
+        if outage.lost_at == now {
+            self.planner = None;
+            self.cluster.lose_node(0, now);
+            self.clients.lose_node(0, now, &mut self.draws);
+        }
+        match outage.end {
+            End::Return(time) if time == now => self.cluster.return_node(0, now),
+            End::Restart(time) if time == now => self.cluster.restart_node(0, now),
+            End::Never | End::Return(_) | End::Restart(_) => {}
+        }
+    }
+
     /// The leader is sometimes lost between its report and its closes, or after them.
     fn round(&mut self, now: u64) -> Result<(), Violation> {
         let (rebalance, instant) = (self.cluster.rebalance(), self.origin + Duration::from_millis(now));

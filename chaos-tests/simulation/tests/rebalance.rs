@@ -1,15 +1,18 @@
 //! A Rebalance reaches balance with few closes or stops for the right reason, and the oracle notices when it does not.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
+
 use guideway_simulation::rebalance::{Control, Obstacle, Violation, run};
+
+fn seeds() -> Range<u64> {
+    let is_soak = std::env::var_os("GUIDEWAY_SOAK").is_some();
+    0..if is_soak { 1000 } else { 24 }
+}
 
 #[test]
 fn balance_needs_little_more_than_the_minimum() {
-    let seeds = if std::env::var_os("GUIDEWAY_SOAK").is_some() {
-        1000
-    } else {
-        24
-    };
-    for seed in 0..seeds {
+    for seed in seeds() {
         let summary = run(seed, None, None).unwrap_or_else(|violation| panic!("seed {seed}: {violation:?}"));
         assert_eq!(summary.status.reason, "Balanced", "seed {seed}: {summary:?}");
         assert!(summary.closed > 0, "seed {seed}: {summary:?}");
@@ -37,6 +40,17 @@ fn obstacles_stop_it_early() {
             );
         }
     }
+}
+
+/// The oracle also checks that nothing is closed during the recovery from any of the outages.
+#[test]
+fn flapping_node_stops_it_unless_it_is_balanced_in_between() {
+    let reason = |seed| match run(seed, Some(Obstacle::Flapping), None) {
+        Ok(summary) => summary.status.reason,
+        Err(violation) => panic!("seed {seed}: {violation:?}"),
+    };
+    let reasons = BTreeSet::from_iter(seeds().map(reason));
+    assert_eq!(Vec::from_iter(reasons), ["Balanced", "NodeFlapping"]);
 }
 
 fn violations(control: Control) -> impl Iterator<Item = Violation> {

@@ -19,13 +19,14 @@ use crate::manifests;
 /// How long the leader takes to mark a lost node as down.
 pub(super) const DETECTION_MS: u64 = 1500;
 
-const INCARNATION: Incarnation = Incarnation(1);
+const FIRST_INCARNATION: Incarnation = Incarnation(1);
 
 pub(super) struct Cluster {
     state: State,
     /// Every plan with the time of its commit, oldest first.
     plans: Vec<(u64, Plan)>,
     lags_ms: [u64; NODES],
+    incarnations: [Incarnation; NODES],
     /// The lost node, and when it was lost.
     lost: Option<(usize, u64)>,
     control: Option<Control>,
@@ -73,7 +74,7 @@ impl Cluster {
         let mut commands = manifests::bootstrap_commands(configuration, &weights.enumerate().collect());
         commands.extend((0..NODES).map(|node| Command::NodeUp {
             node: Cluster::id(node),
-            incarnation: INCARNATION,
+            incarnation: FIRST_INCARNATION,
             facts: manifests::facts(node),
         }));
         let spec = json!({"targetRef": {"kind": "TCPRoute", "name": "r"}, "pace": {"sessionsPerSecond": pace}});
@@ -85,6 +86,7 @@ impl Cluster {
             plans: vec![(0, compile(&state, None))],
             state,
             lags_ms,
+            incarnations: [FIRST_INCARNATION; NODES],
             lost: None,
             control,
         }
@@ -114,6 +116,21 @@ impl Cluster {
         self.lost = Some((node, now));
     }
 
+    pub(super) fn return_node(&mut self, node: usize, now: u64) {
+        self.lost = None;
+        let up = Command::NodeUp {
+            node: Cluster::id(node),
+            incarnation: self.incarnations[node],
+            facts: manifests::facts(node),
+        };
+        self.commit(up, now);
+    }
+
+    pub(super) fn restart_node(&mut self, node: usize, now: u64) {
+        self.incarnations[node].0 += 1;
+        self.return_node(node, now);
+    }
+
     pub(super) fn commit(&mut self, command: Command, now: u64) {
         apply(&mut self.state, command, now);
         let plan = compile(&self.state, self.plans.last().map(|(_, plan)| plan));
@@ -123,11 +140,11 @@ impl Cluster {
     /// Marks a lost node as down, and lets the nodes that serve a prepared generation acknowledge it.
     pub(super) fn advance(&mut self, now: u64) {
         if let Some((node, _)) = self.lost.filter(|(_, since)| since + DETECTION_MS == now) {
-            let (node, incarnation) = (Cluster::id(node), INCARNATION);
+            let (node, incarnation) = (Cluster::id(node), self.incarnations[node]);
             self.commit(Command::NodeDown { node, incarnation }, now);
         }
         for index in self.running() {
-            let (node, incarnation) = (Cluster::id(index), INCARNATION);
+            let (node, incarnation) = (Cluster::id(index), self.incarnations[index]);
             if let Some(generation) = self.state.prepared_generation()
                 && self.plan(index, now).prepared == Some(generation)
                 && self.state.preparing_nodes().contains(&node)
@@ -191,7 +208,7 @@ fn command_of(obstacle: Obstacle) -> Option<Command> {
             };
             Some(Command::ReportFindings {
                 node: Cluster::id(0),
-                incarnation: INCARNATION,
+                incarnation: FIRST_INCARNATION,
                 findings: vec![(subject, vec![finding])],
             })
         }
@@ -199,7 +216,8 @@ fn command_of(obstacle: Obstacle) -> Option<Command> {
         | Obstacle::Refusing
         | Obstacle::ClosingAtOnce
         | Obstacle::NoReconnects
-        | Obstacle::Unresponsive => None,
+        | Obstacle::Unresponsive
+        | Obstacle::Flapping => None,
     }
 }
 

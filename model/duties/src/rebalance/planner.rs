@@ -126,6 +126,7 @@ impl Planner {
             Some(pool) if pool.weights.is_empty() => Verdict::NoEndpoints,
             Some(pool) if pool.weights.len() > Rebalance::MAX_ENDPOINTS => Verdict::TooManyEndpoints,
             Some(pool) if pool.is_stateless => Verdict::Flooded,
+            Some(_) if let Nodes::Flapping(name) = &nodes => Verdict::Flapping(name.clone()),
             Some(_) if !silent.is_empty() => {
                 self.record_progress(u64::MAX, now);
                 let verdict = self.risen_errors(rebalance, &step.status);

@@ -1,5 +1,9 @@
-//! The pause of a Rebalance after the loss of a node.
+//! The pause of a Rebalance after the loss of a node, and its end if a node flaps.
+//!
+//! Each loss also starts the planner's timeouts again, so only a limit on the losses ends the wait. They are counted from the cluster's
+//! events, which the next leader has too.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use guideway_resources::meta::UnixMillis;
@@ -8,6 +12,9 @@ use guideway_state::state::{Event, Happening};
 /// After the loss of a node, busy clients wait to retransmit and idle ones answer probes. For this long their idle times do not tell them apart,
 /// and two nodes may count one connection.
 const RECOVERY_TIME: Duration = Duration::from_secs(10);
+
+/// A Rebalance stops when one node has been lost so often. A rolling restart loses each node once.
+pub(super) const MAX_LOSSES: u32 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct Recovery {
@@ -20,6 +27,8 @@ pub(super) struct Recovery {
 pub(super) enum Nodes {
     Stable,
     Recovering,
+    /// The name of the node.
+    Flapping(String),
 }
 
 impl Recovery {
@@ -36,7 +45,9 @@ impl Recovery {
         {
             self.last_loss = Some((loss.time, now));
         }
-        if self.last_loss.is_some_and(|(_, seen)| now < seen + RECOVERY_TIME) {
+        if let Some(name) = flapping_node(&recent) {
+            Nodes::Flapping(name.to_owned())
+        } else if self.last_loss.is_some_and(|(_, seen)| now < seen + RECOVERY_TIME) {
             Nodes::Recovering
         } else {
             Nodes::Stable
@@ -53,6 +64,28 @@ fn is_loss(event: &Event) -> bool {
         event.what,
         Happening::NodeLost { .. } | Happening::NodeLive { started: true, .. }
     )
+}
+
+/// The first node to reach [`MAX_LOSSES`]. A node that is marked down and then restarts was lost once.
+fn flapping_node<'a>(events: &[&'a Event]) -> Option<&'a str> {
+    let mut down = BTreeSet::new();
+    let mut losses = BTreeMap::new();
+    for event in events {
+        let (node, name, is_new_loss) = match &event.what {
+            Happening::NodeLost { node, name } => (node, name, down.insert(node)),
+            Happening::NodeLive { node, name, started } => {
+                let was_down = down.remove(node);
+                (node, name, *started && !was_down)
+            }
+            _ => continue,
+        };
+        let count = losses.entry(node).or_insert(0);
+        *count += u32::from(is_new_loss);
+        if *count == MAX_LOSSES {
+            return Some(name);
+        }
+    }
+    None
 }
 
 #[cfg(test)]
@@ -125,6 +158,33 @@ mod tests {
         let mut pending = Recovery::default();
         assert_eq!(pending.observe(events.iter(), None, Instant::now()), Nodes::Stable);
         assert!(!pending.has_lost_node());
+    }
+
+    fn first_flapping(events: &[Event], elected: u64) -> Option<(u64, Nodes)> {
+        let mut rounds = rounds(events, elected).into_iter();
+        rounds.find(|(_, nodes)| matches!(nodes, Nodes::Flapping(_)))
+    }
+
+    #[test]
+    fn third_loss_of_one_node_is_flapping_for_any_leader() {
+        let events = [
+            lost(2, 110),
+            restarted(2, 112),
+            restarted(2, 140),
+            lost(1, 150),
+            lost(2, 170),
+        ];
+        for elected in [START, 160] {
+            let expected = (170, Nodes::Flapping("lb-2".to_owned()));
+            assert_eq!(first_flapping(&events, elected), Some(expected));
+        }
+    }
+
+    #[test]
+    fn rolling_reboot_is_no_flapping() {
+        let reboot = |node| [lost(node, START + 8 * node), restarted(node, START + 8 * node + 4)];
+        let events = Vec::from_iter((1..=7).flat_map(reboot));
+        assert_eq!(first_flapping(&events, START), None);
     }
 
     /// The time of the event is by the clock of another node.

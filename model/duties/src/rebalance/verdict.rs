@@ -2,6 +2,8 @@
 
 use guideway_resources::resource::{Rebalance, RebalancePhase, RebalanceStatus};
 
+use super::recovery::MAX_LOSSES;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     SlowStart,
@@ -21,6 +23,8 @@ pub(super) enum Verdict {
     NotReconnecting,
     NotConverging,
     TimedOut,
+    /// The name of the node.
+    Flapping(String),
     Flooded,
     RouteNotFound,
     NoEndpoints,
@@ -55,6 +59,7 @@ impl Verdict {
             Verdict::NotReconnecting => (Stopped, "NotReconnecting"),
             Verdict::NotConverging => (Stopped, "NotConverging"),
             Verdict::TimedOut => (Stopped, "TimedOut"),
+            Verdict::Flapping(_) => (Stopped, "NodeFlapping"),
             Verdict::Flooded => (Stopped, "Flooded"),
             Verdict::RouteNotFound => (Stopped, "RouteNotFound"),
             Verdict::NoEndpoints => (Stopped, "NoEndpoints"),
@@ -108,6 +113,10 @@ impl Verdict {
             Verdict::TimedOut => format!(
                 "timed out after {closed} connections were closed, because a node does not count, steer or close connections; \
                  check `guideway status`"
+            ),
+            Verdict::Flapping(node) => format!(
+                "node {node} was lost or restarted {MAX_LOSSES} times, and {closed} connections were closed; repair or stop that \
+                 node, and rebalance again"
             ),
             Verdict::Flooded => format!(
                 "a listener of {route} is flooded, and steering would break the connections that DirectReturn forwards without \
