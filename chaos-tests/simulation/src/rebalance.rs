@@ -38,6 +38,8 @@ pub enum Obstacle {
     NoReconnects,
     /// A live node sends no counts.
     Unresponsive,
+    /// A live node misses every third count, and a few clients do not reconnect.
+    MissedCounts,
     /// A node is lost and comes back, again and again.
     Flapping,
     /// The route has DirectReturn, and its listener is flooded.
@@ -168,7 +170,8 @@ impl Run {
         let mut counts: BTreeMap<_, _> = (self.cluster.running())
             .map(|node| (Cluster::id(node), count(node)))
             .collect();
-        if self.obstacle == Some(Obstacle::Unresponsive) {
+        let misses_count = self.obstacle == Some(Obstacle::MissedCounts) && now.is_multiple_of(3 * ROUND_MS);
+        if misses_count || self.obstacle == Some(Obstacle::Unresponsive) {
             counts.pop_last();
         }
         let mut planner = self.planner.take().unwrap_or_else(|| Planner::new(&rebalance, instant));

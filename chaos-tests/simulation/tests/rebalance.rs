@@ -53,6 +53,15 @@ fn flapping_node_stops_it_unless_it_is_balanced_in_between() {
     assert_eq!(Vec::from_iter(reasons), ["Balanced", "NodeFlapping"]);
 }
 
+#[test]
+fn missed_counts_do_not_prolong_the_wait_for_clients_that_have_left() {
+    for seed in 0..4 {
+        let summary = run(seed, Some(Obstacle::MissedCounts), None);
+        let summary = summary.unwrap_or_else(|violation| panic!("seed {seed}: {violation:?}"));
+        assert_eq!(summary.status.reason, "Balanced", "seed {seed}: {summary:?}");
+    }
+}
+
 fn violations(control: Control) -> impl Iterator<Item = Violation> {
     (0..10).filter_map(move |seed| run(seed, None, Some(control)).err())
 }

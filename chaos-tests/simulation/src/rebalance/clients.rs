@@ -175,7 +175,12 @@ impl Clients {
     }
 
     fn disconnect(&mut self, now: u64, draws: &mut Draws) {
-        if self.obstacle != Some(Obstacle::NoReconnects) {
+        let leaves = match self.obstacle {
+            Some(Obstacle::NoReconnects) => true,
+            Some(Obstacle::MissedCounts) => draws.below(100) == 0,
+            _ => false,
+        };
+        if !leaves {
             self.reconnects.push(now + 1 + draws.below(self.max_delay_ms));
         }
     }

@@ -217,6 +217,7 @@ fn command_of(obstacle: Obstacle) -> Option<Command> {
         | Obstacle::ClosingAtOnce
         | Obstacle::NoReconnects
         | Obstacle::Unresponsive
+        | Obstacle::MissedCounts
         | Obstacle::Flapping => None,
     }
 }

@@ -128,7 +128,6 @@ impl Planner {
             Some(pool) if pool.is_stateless => Verdict::Flooded,
             Some(_) if let Nodes::Flapping(name) = &nodes => Verdict::Flapping(name.clone()),
             Some(_) if !silent.is_empty() => {
-                self.record_progress(u64::MAX, now);
                 let verdict = self.risen_errors(rebalance, &step.status);
                 verdict.unwrap_or_else(|| self.wait_for_nodes(Verdict::Unresponsive(silent.join(", ")), now))
             }
