@@ -107,7 +107,7 @@ pub enum SessionState {
 pub struct SessionRow {
     /// Identity within its node.
     pub id: LocalSessionId,
-    /// Identity in the cluster. A node of 0.6.0 sends none.
+    /// Identity in the cluster.
     #[serde(default, skip_serializing_if = "is_default")]
     pub uid: SessionUid,
     /// The listener that accepted it.

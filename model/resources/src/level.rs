@@ -132,9 +132,6 @@ pub const INDEPENDENT_USERS: u32 = 11;
 /// Messages name commands and flags in words that suit the command line, REST and the dashboard alike.
 pub const COMMANDS_IN_MESSAGES: u32 = 11;
 
-/// From this level on, the nodes' firewalls also apply to a listener in mode Auto that has an ACL.
-pub const FIREWALL_BESIDE_ACL: u32 = 12;
-
 /// From this level on, votes say that a server is full, the SMTP and MQTT checks are probes of their own, and a Redis check fails if
 /// its user may not run `PING`.
 pub const FULL_SERVERS: u32 = 12;
@@ -150,9 +147,6 @@ pub const SHARED_SITES: u32 = 12;
 
 /// From this level on, no PEM block of a ConfigMap is skipped.
 pub const WHOLE_PEM_FILES: u32 = 12;
-
-/// Introduced typed messages and receipts in the replication stream of forwarded flows.
-pub const FLOW_RECEIPTS: u32 = 12;
 
 /// From this level on, an ExposurePolicy also applies to the probes of health checks that are older than it.
 pub const FILTERED_PROBES: u32 = 12;
