@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
+use guideway_expose::EffectiveEndpoint;
 use guideway_resources::meta::ConditionStatus;
 use guideway_resources::{Kind, Object, ObjectKey};
 use guideway_state::{State, serving};
 use guideway_status::condition::SURVIVES_NODE_LOSS;
-use guideway_wire::exposed_service::{ServicePhase, ServiceServer, ServiceStatus};
+use guideway_wire::exposed_service::{ServiceEndpoint, ServicePhase, ServiceServer, ServiceStatus};
 use guideway_wire::server::ServerHealth;
 
 /// The status of a service, without its sessions.
@@ -41,11 +42,15 @@ pub(crate) fn of_parts(state: &State, parts: &[&Object]) -> ServiceStatus {
         ServicePhase::Serving
     };
     let (survives_node_loss, survival_reason) = survival(parts);
+    let effective = guideway_expose::effective(parts);
     ServiceStatus {
         phase: Some(phase),
         messages,
         addresses: addresses(parts.iter().copied()),
         servers: servers(state, parts, &routes),
+        endpoints: effective.endpoints.into_iter().map(endpoint).collect(),
+        affinity: effective.affinity,
+        check: effective.check,
         survives_node_loss,
         survival_reason,
         ..ServiceStatus::default()
@@ -59,6 +64,15 @@ pub(crate) fn addresses<'a>(mut parts: impl Iterator<Item = &'a Object>) -> Vec<
         _ => None,
     };
     parts.find_map(of_gateway).unwrap_or_default()
+}
+
+fn endpoint(entry: EffectiveEndpoint) -> ServiceEndpoint {
+    ServiceEndpoint {
+        address: entry.address,
+        server: entry.server,
+        weight: entry.weight,
+        standby: entry.is_standby,
+    }
 }
 
 fn servers(state: &State, parts: &[&Object], routes: &[ObjectKey]) -> Vec<ServiceServer> {

@@ -31,6 +31,15 @@ pub struct ServiceStatus {
     /// Its servers, by name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub servers: Vec<ServiceServer>,
+    /// The entries of `spec.endpoints` and then of `spec.standby`, with their weights.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub endpoints: Vec<ServiceEndpoint>,
+    /// Whether each client address stays on one server, also if that is the default.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub affinity: bool,
+    /// The health check as `spec.check` names it, also if that is the default; absent if that field has no name for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub check: Option<String>,
     /// Open sessions. Only a GET of one service has them, and only if every node answers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sessions: Option<u64>,
@@ -70,6 +79,21 @@ pub struct ServiceServer {
     /// Its open sessions of this service, where the service has its own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sessions: Option<u64>,
+}
+
+/// One entry of a service's `endpoints` or `standby`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ServiceEndpoint {
+    /// What selects it in `weights` and `removeEndpoints`: HOST:PORT, or HOST if it has several ports of the service.
+    pub address: String,
+    /// The name of its server, if it has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub server: Option<String>,
+    /// Its relative share.
+    pub weight: u32,
+    /// Whether it takes traffic only while no other endpoint answers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub standby: bool,
 }
 
 /// Whether a service serves.

@@ -7,6 +7,7 @@
 mod addresses;
 mod check;
 mod collapse;
+mod effective;
 mod endpoints;
 mod expand;
 mod health;
@@ -25,6 +26,7 @@ use guideway_resources::validation::{Cause, CauseReason};
 
 pub use self::addresses::addresses;
 pub use self::collapse::{Mismatch, collapse, collapse_unstored, has_no_settings, mismatch};
+pub use self::effective::{Effective, EffectiveEndpoint, effective};
 pub use self::endpoints::removed_endpoints;
 pub use self::expand::{Expansion, Part, expand, part_kinds};
 pub use self::listeners::{LISTENER_NAMES, keep_listener_names};

@@ -4331,6 +4331,24 @@ export interface components {
                      */
                     sessions?: number;
                 }[];
+                /** @description The entries of `spec.endpoints` and then of `spec.standby`, with their weights. */
+                endpoints?: {
+                    /** @description What selects it in `weights` and `removeEndpoints`: HOST:PORT, or HOST if it has several ports of the service. */
+                    address?: string;
+                    /** @description The name of its server, if it has one. */
+                    server?: string;
+                    /**
+                     * Format: int64
+                     * @description Its relative share.
+                     */
+                    weight?: number;
+                    /** @description Whether it takes traffic only while no other endpoint answers. */
+                    standby?: boolean;
+                }[];
+                /** @description Whether each client address stays on one server, also if that is the default. */
+                affinity?: boolean;
+                /** @description The health check as `spec.check` names it, also if that is the default; absent if that field has no name for it. */
+                check?: string;
                 /**
                  * Format: int64
                  * @description Open sessions. Only a GET of one service has them, and only if every node answers.
