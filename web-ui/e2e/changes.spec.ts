@@ -159,7 +159,7 @@ test("a problem links to the page with its details instead of naming a command",
   demo.kubectl(["delete", "ban", "all-ipv6"]);
 });
 
-test("the ACL and limit forms edit one policy, which takes effect", async ({ page }) => {
+test("the ACL and limit forms edit the service, and take effect", async ({ page }) => {
   const { fetch, spec } = await service("guarded");
   await enter(page, "guarded", "policies");
   await button(page, "ACL…").click();
@@ -187,6 +187,7 @@ test("the ACL and limit forms edit one policy, which takes effect", async ({ pag
     authorization: { defaultAction: "Allow" },
     connection: { rateLimit: { client: { unit: "Minute" } } },
   });
+  expect(spec("exposedservice")).toMatchObject({ deny: ["127.9.0.0/16"] });
   await button(page, "Limits…").click();
   await page.getByLabel("Rate per client").fill("");
   await submit(page);
@@ -244,12 +245,12 @@ test("an edit that removes a port with traffic stays on the front page until it 
   await expect
     .poll(() => Number(kubectl("get", "trafficstats", "route:app:tcp", "-o", "jsonpath={.status.total.sessions}")))
     .toBeGreaterThan(0);
-  await enter(page, "moved", "apply?kind=Gateway&name=app&namespace=moved");
+  await enter(page, "moved", "apply?kind=ExposedService&name=app&namespace=moved");
   const editor = page.getByLabel("Manifests, as YAML");
-  await expect(editor).toHaveValue(/kind: Gateway/);
-  await editor.fill((await editor.inputValue()).replace(`port: ${port}`, `port: ${await freePort(host)}`));
+  await expect(editor).toHaveValue(/kind: ExposedService/);
+  await editor.fill((await editor.inputValue()).replace(`- ${port}`, `- ${await freePort(host)}`));
   await button(page, "Apply").click();
-  await expect(banners(page)).toContainText("Gateway moved/app applied, and this stops traffic.");
+  await expect(banners(page)).toContainText("ExposedService moved/app applied, and this stops traffic.");
   await open(page, "");
   const problem = page.getByRole("list", { name: "Problems" }).getByText("FrontendRemoved");
   await expect(problem).toBeVisible();

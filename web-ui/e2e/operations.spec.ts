@@ -211,7 +211,7 @@ for (const [name, fields, more] of [
       all,
       ["Backend", "Gateway", ...more].map((kind) => `${kind} ${name}`),
     );
-    demo.guideway(["delete", "all", "-l", `guideway.dev/expose=${name}`]);
+    demo.guideway(["delete", "exposedservice", name]);
   });
 }
 

@@ -136,15 +136,19 @@ export function useCurrent(): { section: Section | undefined; page: Page | undef
 /** Undefined while the server has not responded. */
 function usePermissions(): Record<Permission, boolean | undefined> {
   const namespace = useNamespace();
+  const { parts, query } = usePlace();
   // An Edit link opens the editor for its object's namespace, whichever is selected.
-  const mayWrite = useMayWrite(usePlace().query.get("namespace") ?? namespace);
+  const mayWrite = useMayWrite(query.get("namespace") ?? namespace);
+  const [serviceNamespace, service] = parts[0] === "expose" ? parts.slice(1) : [];
+  const mayEdit = useMay("patch", resources.exposedService, serviceNamespace, undefined, service);
+  const mayCreate = useMayExpose(namespace);
   const isEditing = useStore(draft).opened !== undefined;
   return {
     audit: useMay("list", resources.auditRecord),
     bans: useMay("list", resources.ban),
     nodes: useMay("list", resources.node),
     drains: useMay("list", resources.drain),
-    expose: useMayExpose(namespace),
+    expose: service === undefined ? mayCreate : mayEdit,
     write: isEditing || mayWrite,
   };
 }

@@ -7,6 +7,7 @@ export interface Access {
   resource: string;
   subresource?: string | undefined;
   namespace?: string | undefined;
+  name?: string | undefined;
 }
 
 export async function isAllowed(resourceAttributes: Access, options: Pick<Options, "signal"> = {}): Promise<boolean> {

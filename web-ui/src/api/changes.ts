@@ -49,14 +49,26 @@ export async function submitChangeSet(
   return { ...body.status, warnings };
 }
 
-/** Creates or changes a service with a `spec`, and deletes it without one. */
-export async function submitService(namespace: string, name: string, spec: object | undefined, options: Options = {}) {
-  const request = spec ? { method: "PATCH", body: { spec } } : { method: "DELETE" };
-  const { body, warnings } = await ask<ExposedService>(path(resources.exposedService, name, namespace), {
-    timeout: WRITE_TIMEOUT_MS,
-    ...options,
-    ...request,
-  });
+interface ServiceVersion {
+  namespace: string;
+  name: string;
+  /** The version that must still be stored; undefined for a service that must not exist yet. */
+  resourceVersion: string | undefined;
+}
+
+function serviceRequest({ namespace, name, resourceVersion }: ServiceVersion, spec: object | undefined) {
+  const resource = resources.exposedService;
+  const at = path(resource, name, namespace);
+  if (!spec) return { at, method: "DELETE", body: { preconditions: { resourceVersion } } };
+  if (resourceVersion) return { at, method: "PATCH", body: { metadata: { resourceVersion }, spec } };
+  const body = { apiVersion: apiVersion(resource), kind: resource.kind, metadata: { name }, spec };
+  return { at: collection(resource, namespace), method: "POST", body };
+}
+
+/** Creates or patches a service with a `spec`, and deletes it without one. */
+export async function submitService(service: ServiceVersion, spec: object | undefined, options: Options = {}) {
+  const { at, ...request } = serviceRequest(service, spec);
+  const { body, warnings } = await ask<ExposedService>(at, { timeout: WRITE_TIMEOUT_MS, ...options, ...request });
   return { ...body.status?.change, warnings: [...warnings, ...(body.status?.advice ?? [])], service: body };
 }
 

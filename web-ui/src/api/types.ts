@@ -42,6 +42,7 @@ export interface Metadata {
   creationTimestamp?: string;
   annotations?: Record<string, string>;
   labels?: Record<string, string>;
+  ownerReferences?: { apiVersion: string; kind: string; name: string }[];
 }
 
 export interface Thing {

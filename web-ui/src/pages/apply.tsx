@@ -5,14 +5,16 @@ import { ApiError, LinkError } from "../api/http";
 import { type Resource, resources } from "../api/resources";
 import { Card, Fault, PageHead } from "../parts/basics";
 import { ConfirmWithin } from "../parts/confirm-within";
+import { PartYaml } from "../parts/part-yaml";
 import { Preview } from "../parts/preview";
 import { reportWrite } from "../parts/report";
 import { EXAMPLE, EXAMPLE_ADDRESS, changeDraft, draft, openDraft, sentDraft } from "../state/draft";
 import { useAllowed } from "../state/effective-policy";
-import { EDITOR, PartlyApplied, apply, attempt, openToEdit, parse } from "../state/manifests";
+import { EDITOR, type Opened, PartlyApplied, apply, attempt, openToEdit, parse } from "../state/manifests";
 import { holds } from "../state/network";
 import { changeCount } from "../state/notices";
 import { useNamespace } from "../state/objects";
+import type { ServiceName } from "../state/owner";
 import { useMay, useWritableKinds } from "../state/rights";
 import { replaceQuery, usePlace } from "../state/route";
 import { useStore } from "../state/store";
@@ -33,6 +35,7 @@ export function ApplyPage() {
   const [busy, setBusy] = useState(false);
   const [confirmWithin, setConfirmWithin] = useState<string>();
   const [fault, setFault] = useState<unknown>();
+  const [viewed, setViewed] = useState<{ part: Opened; service: ServiceName }>();
   const wanted = { kind: query.get("kind"), name: query.get("name"), namespace: query.get("namespace") };
   useEffect(() => {
     const resource = (Object.values(resources) as Resource[]).find((one) => one.kind === wanted.kind);
@@ -41,12 +44,14 @@ export function ApplyPage() {
     openToEdit(resource, wanted.name, wanted.namespace ?? undefined)
       .then((found) => {
         if (!isHere) return;
+        if (found.owner) return setViewed({ part: found, service: found.owner });
         openDraft(found);
         forgetWanted();
       })
       .catch((error: unknown) => isHere && setFault(error));
     return () => {
       isHere = false;
+      setViewed(undefined);
     };
   }, [wanted.kind, wanted.name, wanted.namespace]);
   useEffect(() => {
@@ -101,6 +106,7 @@ export function ApplyPage() {
   const write = replaces ? "kubectl replace" : "guideway apply --force-conflicts";
   const command = `guideway apply --dry-run -n ${word(namespace)} -f FILE\n${write} -n ${word(namespace)} -f FILE`;
   const ready = settled === text && tried.isSuccess && changes.length > 0;
+  if (viewed) return <PartYaml {...viewed} />;
   return (
     <>
       <PageHead title="Apply YAML" lead="The server validates manifests as you type, and a dry run shows the impact on active sessions." command={command} />

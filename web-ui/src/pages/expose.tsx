@@ -1,16 +1,15 @@
 // A form that exposes a service without YAML, like `guideway expose`.
-import { useMutation, useQuery } from "@tanstack/react-query";
+import { useMutation, useQuery, useQueryClient } from "@tanstack/react-query";
 import { type ReactNode, useEffect, useId, useState } from "react";
-import { submitService } from "../api/changes";
-import { ApiError, ask } from "../api/http";
-import { path, resources } from "../api/resources";
+import { ApiError } from "../api/http";
+import { resources } from "../api/resources";
 import type { ExposedService } from "../api/types";
 import { Card, Command, Fault, Loading, PageHead } from "../parts/basics";
 import { ConfirmWithin } from "../parts/confirm-within";
+import { OutdatedNotice } from "../parts/outdated";
 import { Preview } from "../parts/preview";
 import { reportWrite } from "../parts/report";
 import { type Allowed, useAllowed } from "../state/effective-policy";
-import { previewExpose } from "../state/expose";
 import {
   ARGUMENTS,
   CHECKS,
@@ -20,13 +19,18 @@ import {
   exposeCommand,
   formOf,
   forwardingModesOf,
-  routeKindOf,
+  hasAclRules,
+  rebasedForm,
   specOf,
 } from "../state/expose-form";
 import { useNamespace } from "../state/objects";
 import { go, usePlace } from "../state/route";
+import { Outdated, loadService, previewService, writeService } from "../state/service-edit";
 
 const DEBOUNCE_MS = 500;
+
+const ACL_RULES_HINT =
+  "This service’s ACL has rules. Change them with ACL on its page, or under Other client settings.";
 
 /** Whether the form shows a field. */
 function isShown(form: ExposeForm, field: string): boolean {
@@ -42,9 +46,6 @@ function invalidField(form: ExposeForm, error: unknown): { field: string; rule: 
   return name && causes.length === 1 && isShown(form, name) ? { field: name, rule } : undefined;
 }
 
-const load = async (namespace: string, name: string, signal: AbortSignal) =>
-  formOf((await ask<ExposedService>(path(resources.exposedService, name, namespace), { signal })).body);
-
 /** With a namespace and a name after its path, it edits that service. */
 export function ExposePage() {
   const [, namespace, name] = usePlace().parts;
@@ -54,7 +55,7 @@ export function ExposePage() {
     gcTime: 0,
     staleTime: Infinity,
     retry: false,
-    queryFn: ({ signal }) => load(namespace ?? "", name ?? "", signal),
+    queryFn: ({ signal }) => loadService({ namespace: namespace ?? "", name: name ?? "" }, signal),
   });
   if (name === undefined) return <ServiceForm key="new" />;
   if (edited.data) return <ServiceForm key={`${namespace}/${name}`} edited={edited.data} />;
@@ -65,9 +66,9 @@ export function ExposePage() {
   );
 }
 
-function ServiceForm({ edited }: { edited?: ExposeForm }) {
+function ServiceForm({ edited }: { edited?: ExposedService }) {
   const chosenNamespace = useNamespace() ?? "default";
-  const [form, setForm] = useState(edited ?? emptyForm(chosenNamespace));
+  const [form, setForm] = useState(edited ? formOf(edited) : emptyForm(chosenNamespace));
   const [typed, setTyped] = useState(form);
   const [confirmWithin, setConfirmWithin] = useState<string>();
   useEffect(() => {
@@ -77,42 +78,61 @@ function ServiceForm({ edited }: { edited?: ExposeForm }) {
   const { name, namespace } = typed;
   const allowed = useAllowed(namespace);
   const isNamed = name !== "" && namespace !== "";
+  const client = useQueryClient();
+  const storedKey = ["exposed", namespace, name];
   const stored = useQuery({
-    queryKey: ["exposed", namespace, name],
+    queryKey: storedKey,
     enabled: isNamed,
     gcTime: 0,
     retry: false,
-    queryFn: ({ signal }) => load(namespace, name, signal),
+    // The preview must not change unnoticed.
+    refetchOnWindowFocus: false,
+    refetchOnReconnect: false,
+    queryFn: ({ signal }) => loadService({ namespace, name }, signal),
   });
   const existing = stored.data;
   // An empty field keeps the address of a service that exists.
   const addresses = typed.addresses.trim() === "" && !existing ? defaultAddressOf(allowed) : undefined;
   const settled = addresses ? { ...typed, addresses } : typed;
   const [chosen, setChosen] = useState(edited);
-  const loaded = chosen?.name === name && chosen.namespace === namespace ? chosen : undefined;
-  const id = ["expose", settled, loaded];
+  const loaded = chosen?.metadata?.name === name && chosen.metadata.namespace === namespace ? chosen : undefined;
+  const loadedForm = loaded && formOf(loaded);
+  const edit = { namespace, name, opened: loaded ?? existing, patch: specOf(settled, loadedForm) };
+  const id = ["expose", namespace, name, edit.opened?.metadata?.resourceVersion, edit.patch];
   const tried = useQuery({
     queryKey: id,
     enabled: isNamed && allowed !== undefined && !stored.isPending,
     gcTime: 0,
     retry: false,
-    queryFn: ({ signal }) => previewExpose(settled, loaded, signal),
+    queryFn: ({ signal }) => previewService(edit, signal),
   });
   const invalid = invalidField(settled, tried.error);
   const write = useMutation({
-    mutationFn: () => submitService(namespace, name, specOf(settled, loaded), { query: { confirmWithin } }),
+    mutationFn: () => writeService(edit, { query: { confirmWithin } }),
     onSuccess: (result) => reportWrite(`${namespace}/${name} exposed`, result),
   });
   const change = (fields: Partial<ExposeForm>) => {
     setForm({ ...form, ...fields });
     if (write.isError) write.reset();
   };
-  const ready = typed === form && tried.isSuccess && tried.data.all.some((one) => one.is !== "same");
-  const command = exposeCommand(settled, loaded);
+  const load = (service: ExposedService, fields: ExposeForm) => {
+    setChosen(service);
+    setForm(fields);
+    setTyped(fields);
+    write.reset();
+  };
+  const outdated = [tried.error, write.error].find((error) => error instanceof Outdated);
+  const continueFrom = (current: ExposedService) => {
+    if (loaded) return load(current, rebasedForm(loaded, form, current));
+    client.setQueryData(storedKey, current);
+    write.reset();
+  };
+  const ready = typed === form && !outdated && tried.isSuccess && tried.data.all.some((one) => one.is !== "same");
+  const command = exposeCommand(settled, loadedForm);
   return (
     <>
       <PageHead
-        title={edited ? `Edit ${edited.namespace}/${edited.name}` : "Add a service"}
+        title={edited ? `Edit ${edited.metadata?.namespace}/${edited.metadata?.name}` : "Add a service"}
         lead={
           edited
             ? "Settings that the form does not show stay as they are."
@@ -125,16 +145,18 @@ function ServiceForm({ edited }: { edited?: ExposeForm }) {
             {existing && !loaded && (
               <div className="row said info">
                 <span className="grow">This service exists. An empty field keeps its stored value.</span>
-                <button
-                  type="button"
-                  className="button tiny"
-                  onClick={() => [setChosen, change].forEach((set) => set(existing))}
-                >
+                <button type="button" className="button tiny" onClick={() => load(existing, formOf(existing))}>
                   Load its settings
                 </button>
               </div>
             )}
-            <Fields form={form} allowed={allowed} invalid={invalid} change={change} />
+            <Fields
+              form={form}
+              allowed={allowed}
+              invalid={invalid}
+              hasRules={hasAclRules(form, loaded ? undefined : existing)}
+              change={change}
+            />
           </div>
         </Card>
         <Card
@@ -146,7 +168,7 @@ function ServiceForm({ edited }: { edited?: ExposeForm }) {
               disabled={!ready || write.isPending}
               onClick={() =>
                 write.mutate(undefined, {
-                  onSuccess: ({ service: { spec } }) => go(["services", namespace, name, routeKindOf(spec)]),
+                  onSuccess: () => go(["services", namespace, name, resources.exposedService.kind]),
                 })
               }
             >
@@ -157,13 +179,14 @@ function ServiceForm({ edited }: { edited?: ExposeForm }) {
           <div className="stack">
             <ConfirmWithin value={confirmWithin} onChange={setConfirmWithin} />
             {(!isNamed || invalid) && <p className="quiet">The preview appears once the form is complete.</p>}
-            <Fault error={invalid ? undefined : tried.error} what="Dry run failed." />
-            {write.error?.message !== tried.error?.message && (
+            {outdated && <OutdatedNotice error={outdated} onRebase={continueFrom} />}
+            <Fault error={invalid || outdated ? undefined : tried.error} what="Dry run failed." />
+            {!outdated && write.error?.message !== tried.error?.message && (
               <Fault error={write.error} what="Failed to expose the service." />
             )}
-            {tried.isSuccess && <Preview attempt={tried.data} id={id} />}
+            {!outdated && tried.isSuccess && <Preview attempt={tried.data} id={id} />}
             {tried.isFetching && <span className="quiet pulse">Validating…</span>}
-            {isNamed && !invalid && command && <Command text={command} />}
+            {isNamed && !invalid && !outdated && command && <Command text={command} />}
           </div>
         </Card>
       </div>
@@ -204,11 +227,14 @@ function Fields({
   form,
   allowed = {},
   invalid,
+  hasRules,
   change,
 }: {
   form: ExposeForm;
   allowed: Allowed | undefined;
   invalid: ReturnType<typeof invalidField>;
+  /** Whether the ACL is in `clientPolicy.authorization`. */
+  hasRules: boolean;
   change: (fields: Partial<ExposeForm>) => void;
 }) {
   const prefix = useId();
@@ -249,6 +275,10 @@ function Fields({
       ))}
     </select>
   );
+  const clients = (key: "allow" | "deny", label: string, hint: string) =>
+    hasRules && form[key] === ""
+      ? field(key, label, ACL_RULES_HINT, (control) => <input {...control} disabled />)
+      : field(key, label, hint);
   const yaml = (control: Control) => <textarea {...control} rows={2} autoCapitalize="none" spellCheck={false} />;
   return (
     <div className="stack">
@@ -288,12 +318,16 @@ function Fields({
       )}
       {field("standby", "Standby", "Endpoints that take traffic only while no other answers.")}
       {field("addresses", "Addresses", `IP addresses or names of IPAddressPools. ${addressDefault(allowed)}`)}
-      {field(
+      {clients(
         "allow",
         "Allowed clients",
         "IP addresses or CIDRs, or “any”. Default: those that the nodes’ firewalls admit.",
       )}
-      {field("deny", "Denied clients", "IP addresses or CIDRs. If a client is allowed too, the longer prefix decides.")}
+      {clients(
+        "deny",
+        "Denied clients",
+        "IP addresses or CIDRs. If a client is allowed too, the longer prefix decides.",
+      )}
       <div className="filters">
         {field(
           "check",

@@ -9,10 +9,10 @@ import { EditLink, EditService } from "../parts/edit-link";
 import { Listing } from "../parts/listing";
 import { PolicyButtons } from "../parts/policy-buttons";
 import { Reasons, ServingBadges } from "../parts/serving";
-import { EXPOSE_LABEL } from "../state/expose-form";
 import { counted } from "../state/format";
 import { type Frontend, addressLabel, frontendsOf, protocolLabel, socketsOf } from "../state/listeners";
 import { useNamespace } from "../state/objects";
+import { ownerOf } from "../state/owner";
 import { useRedirects } from "../state/redirects";
 import { formatPlace } from "../state/route";
 import { useServices } from "../state/services";
@@ -75,7 +75,7 @@ function stateOf({ owner, name, routes }: ListenerNode, stats: StatsIndex): Serv
 function GatewayCard({ node, stats }: { node: GatewayNode; stats: StatsIndex }) {
   const { metadata } = node.gateway;
   const of = `Gateway ${node.key}`;
-  const exposed = metadata?.labels?.[EXPOSE_LABEL];
+  const owner = ownerOf(node.gateway as Thing);
   return (
     <section className="card" aria-label={of}>
       <header>
@@ -87,10 +87,10 @@ function GatewayCard({ node, stats }: { node: GatewayNode; stats: StatsIndex }) 
         />
         <span className="grow" />
         <PolicyButtons forms={["acl", "limits"]} within={node.gateway as Thing} />
-        {exposed && metadata?.namespace ? (
+        {owner ? (
           <>
-            <EditService name={exposed} namespace={metadata.namespace} />
-            <DeleteService name={exposed} namespace={metadata.namespace} />
+            <EditService {...owner} />
+            <DeleteService {...owner} />
           </>
         ) : (
           <>

@@ -9,6 +9,8 @@ import { Listing } from "../parts/listing";
 import { Message } from "../parts/message";
 import { PolicyButtons } from "../parts/policy-buttons";
 import { useNamespace, useObjects } from "../state/objects";
+import { ownerOf } from "../state/owner";
+import { serviceUrl } from "../state/services";
 import { settings } from "../state/settings";
 import { scope } from "../state/shell";
 
@@ -91,6 +93,7 @@ function Policies({ resource, purpose }: { resource: Resource; purpose: string }
 function Row({ policy, resource }: { policy: Policy; resource: Resource }) {
   const { name, namespace } = policy.metadata ?? {};
   const { targetRefs, ...spec } = policy.spec ?? {};
+  const owner = ownerOf(policy);
   const lines = settings(spec).map((line) => <div key={line}>{line}</div>);
   return (
     <tr>
@@ -98,6 +101,13 @@ function Row({ policy, resource }: { policy: Policy; resource: Resource }) {
         <strong>
           {namespace}/{name}
         </strong>
+        {owner && (
+          <div className="small">
+            <a href={serviceUrl(`${owner.namespace}/${owner.name}`, resources.exposedService.kind)}>
+              part of the service {owner.name}
+            </a>
+          </div>
+        )}
       </td>
       <td>{targetRefs ? <State policy={policy} /> : <Badge tone="good">enforced</Badge>}</td>
       <td data-label="Applies to">
@@ -116,7 +126,7 @@ function Row({ policy, resource }: { policy: Policy; resource: Resource }) {
       </td>
       <td className="num">
         <EditLink thing={policy} resource={resource} />
-        <Delete resource={resource} name={name} namespace={namespace} />
+        {!owner && <Delete resource={resource} name={name} namespace={namespace} />}
       </td>
     </tr>
   );

@@ -18,9 +18,9 @@ import { SettingsInForce } from "../parts/settings-in-force";
 import { SurvivalBadge, SurvivalReason } from "../parts/survival";
 import { TrafficCharts } from "../parts/traffic";
 import { refsOf } from "../state/canary";
-import { EXPOSE_LABEL } from "../state/expose-form";
 import { count, percentile, perSecond, rate } from "../state/format";
 import { chooseNamespace, useNamespace, useObjects } from "../state/objects";
+import { isPartOf, ownerOf } from "../state/owner";
 import type { Target } from "../state/policy-targets";
 import { useRedirects } from "../state/redirects";
 import { formatPlace } from "../state/route";
@@ -35,16 +35,17 @@ import { originOf, routeConditions } from "../state/topology";
 /** Listeners whose failed conditions are shown; the Gateways page has all. */
 const MAX_LISTENERS = 8;
 
-/** Without a route of `kind`, it shows any route of that name. */
+/** The `kind` ExposedService stands for a route of that service. Without a route of another `kind`, it shows any route of that name. */
 export function ServicePage({ namespace, name, kind }: { namespace: string; name: string; kind: string | undefined }) {
   const selected = useNamespace();
   const { gateways, services, isPending, error } = useServices();
   const redirects = useRedirects();
   const named = services.filter((service) => service.name === `${namespace}/${name}`);
   // The routes of a service with several ports may all have a port in their names.
-  const isPart = ({ route: { metadata } }: Service) =>
-    metadata?.namespace === namespace && metadata.labels?.[EXPOSE_LABEL] === name;
-  const service = named.find(({ resource }) => resource.kind === kind) ?? named[0] ?? services.find(isPart);
+  const isPart = ({ route }: Service) => isPartOf(route, { namespace, name });
+  const part = named.find(isPart) ?? services.find(isPart);
+  const ofKind = named.find(({ resource }) => resource.kind === kind);
+  const service = kind === resources.exposedService.kind ? part : (ofKind ?? named[0] ?? part);
   if (isPending) return <Loading what="the service" />;
   const redirect = gateways.find(({ key }) => key === `${namespace}/${name}` && redirects(key));
   if (redirect && !service) return <RedirectDetails node={redirect} />;
@@ -73,7 +74,7 @@ export function ServicePage({ namespace, name, kind }: { namespace: string; name
 function Details({ service, others }: { service: Service; others: Service[] }) {
   const { route, resource, pool, frontends } = service;
   const { name = "", namespace } = route.metadata ?? {};
-  const exposed = route.metadata?.labels?.[EXPOSE_LABEL];
+  const exposed = ownerOf(route)?.name;
   const traffic = useServiceTraffic(service);
   const rebalance = lastRebalance(useObjects<Rebalance>(resources.rebalance).items, resource, route);
   const of = `${resource.kind} ${service.name}`;
@@ -99,7 +100,10 @@ function Details({ service, others }: { service: Service; others: Service[] }) {
       resource: resources.gateway,
       name: one.gateway.metadata?.name ?? "",
       namespace: one.gateway.metadata?.namespace,
-      isShared: !isOwn(one) || one.listeners.some(({ attached, routes }) => attached > routes.length),
+      isShared:
+        !isOwn(one) ||
+        ownerOf(one.gateway as Thing) !== undefined ||
+        one.listeners.some(({ attached, routes }) => attached > routes.length),
     })),
     ...[...new Set(backends.map((ref) => ref.name))].map((backend) => ({
       resource: resources.backend,

@@ -1,64 +1,41 @@
-// Adds one server to a Backend.
+// Adds one server to a service or a Backend.
 import { useState } from "react";
-import { resources } from "../api/resources";
 import type { Backend } from "../api/types";
-import { endpointsOf } from "../state/canary";
-import { useMay } from "../state/rights";
+import { isService, serversEdit } from "../state/servers";
 import { EditDialog } from "./edit-dialog";
+import { ServersButton, type ServersDialogProps } from "./servers-button";
 
-export function AddServer({ backend, ports }: { backend: Backend; ports: number[] }) {
-  // The Backend as it was when the dialog opened, so that a concurrent change is a conflict.
-  const [opened, setOpened] = useState<Backend>();
-  const [typed, setTyped] = useState("");
-  const { name, namespace } = backend.metadata;
-  if (!useMay("patch", resources.backend, namespace)) return null;
-  const added = endpointsOf(typed.trim(), ports);
-  const close = () => {
-    setOpened(undefined);
-    setTyped("");
-  };
+export function AddServer({ backend }: { backend: Backend }) {
+  const title = `Add a server to ${backend.metadata.name}`;
   return (
-    <>
-      <button
-        type="button"
-        className="button tiny"
-        onClick={() => setOpened(backend)}
-        aria-label={`Add a server to ${name}`}
-      >
-        Add a server
-      </button>
-      {opened && (
-        <EditDialog
-          title={`Add a server to ${name}`}
-          verb="Add"
-          done={`${typed.trim()} added to ${name}`}
-          edit={
-            added && {
-              resource: resources.backend,
-              object: opened,
-              spec: { ...opened.spec, endpoints: [...opened.spec.endpoints, ...added] },
-            }
-          }
-          onClose={close}
-        >
-          <label className="field">
-            {ports.length > 0 ? "Address" : "Address and port"}
-            <input
-              className="input"
-              value={typed}
-              placeholder={ports.length > 0 ? "e.g. db-3=10.0.0.13" : "e.g. 10.0.0.13:5432 or db-3=10.0.0.13:5432"}
-              onChange={(event) => setTyped(event.target.value)}
-              autoCapitalize="none"
-            />
-          </label>
-          {!added && (
-            <p className="small quiet">
-              Enter an IP address or a host name{ports.length === 0 && ", a colon, and a port"}. An IPv6 address goes in
-              brackets.
-            </p>
-          )}
-        </EditDialog>
+    <ServersButton backend={backend} text="Add a server" label={title} title={title}>
+      {(props) => <AdditionForm {...props} />}
+    </ServersButton>
+  );
+}
+
+function AdditionForm({ source, ...dialog }: ServersDialogProps) {
+  const [typed, setTyped] = useState("");
+  const added = typed.trim();
+  const edit = added ? serversEdit(source, { added: [added] }) : undefined;
+  return (
+    <EditDialog {...dialog} verb="Add" done={`${added} added to ${source.metadata?.name}`} edit={edit}>
+      <label className="field">
+        Address and port
+        <input
+          className="input"
+          value={typed}
+          placeholder="e.g. 10.0.0.13:5432 or db-3=10.0.0.13:5432"
+          onChange={(event) => setTyped(event.target.value)}
+          autoCapitalize="none"
+        />
+      </label>
+      {!edit && (
+        <p className="small quiet">
+          Enter an IP address or a host name, a colon, and a port. An IPv6 address goes in brackets.
+          {isService(source) && " Without a port, the server gets the same ports as the others."}
+        </p>
       )}
-    </>
+    </EditDialog>
   );
 }

@@ -1,37 +1,44 @@
 // Deleting an object, for who may.
 import { useState } from "react";
-import { dryRun, submitChangeSet, submitService } from "../api/changes";
+import { dryRun, submitChangeSet } from "../api/changes";
 import { type Resource, apiVersion, path, resources } from "../api/resources";
 import { useMay } from "../state/rights";
+import { serviceEdit, writeService } from "../state/service-edit";
 import { ConfirmWithin } from "./confirm-within";
 import { ActionDialog } from "./dialog";
+import { OpenedService } from "./opened-service";
 import { onObject } from "../state/shell";
 
 /** Deletes every object of a service that `guideway expose` or the form has created. */
 export function DeleteService({ name, namespace }: { name: string; namespace: string }) {
   const [open, setOpen] = useState(false);
   const [confirmWithin, setConfirmWithin] = useState<string>();
-  if (!useMay("delete", resources.gateway, namespace)) return null;
+  if (!useMay("delete", resources.exposedService, namespace, undefined, name)) return null;
+  const title = `Delete service ${namespace}/${name}`;
   return (
     <>
       <button type="button" className="button quiet tiny" onClick={() => setOpen(true)} aria-label={`Delete service ${name}`}>
         Delete
       </button>
       {open && (
-        <ActionDialog
-          title={`Delete service ${namespace}/${name}`}
-          verb="Delete"
-          danger
-          dryKey={["delete-service", namespace, name]}
-          dry={(signal) => submitService(namespace, name, undefined, dryRun(signal))}
-          act={() => submitService(namespace, name, undefined, { query: { confirmWithin } })}
-          done={`Service ${name} deleted`}
-          command={onObject("delete", resources.exposedService.plural, name, namespace)}
-          onClose={() => setOpen(false)}
-        >
-          <p>This deletes its routes, its Gateway and its Backend in one change, with the policies, Drains and Bans that apply only to them.</p>
-          <ConfirmWithin value={confirmWithin} onChange={setConfirmWithin} />
-        </ActionDialog>
+        <OpenedService service={{ namespace, name }} title={title} onClose={() => setOpen(false)}>
+          {(opened) => (
+            <ActionDialog
+              title={title}
+              verb="Delete"
+              danger
+              dryKey={["delete-service", namespace, name]}
+              dry={(signal) => writeService(serviceEdit(opened, undefined), dryRun(signal))}
+              act={() => writeService(serviceEdit(opened, undefined), { query: { confirmWithin } })}
+              done={`Service ${name} deleted`}
+              command={onObject("delete", resources.exposedService.plural, name, namespace)}
+              onClose={() => setOpen(false)}
+            >
+              <p>This deletes its routes, its Gateway and its Backend in one change, with the policies, Drains and Bans that apply only to them.</p>
+              <ConfirmWithin value={confirmWithin} onChange={setConfirmWithin} />
+            </ActionDialog>
+          )}
+        </OpenedService>
       )}
     </>
   );

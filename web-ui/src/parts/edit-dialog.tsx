@@ -1,27 +1,34 @@
-// A dialog that changes one object's spec, with a dry run as the user types.
+// A dialog that changes the spec of a service or of a plain object, with a dry run as the user types.
 import { useMutation, useQuery } from "@tanstack/react-query";
 import { type ReactNode, useEffect, useState } from "react";
-import type { Resource } from "../api/resources";
-import type { Thing } from "../api/types";
-import { EDITOR, apply, attempt, withSpec } from "../state/manifests";
+import type { WriteResult } from "../api/changes";
+import type { ExposedService } from "../api/types";
+import { type Attempt, EDITOR, type SpecEdit, apply, attempt, withSpec } from "../state/manifests";
+import { Outdated, type ServiceEdit, previewService, writeService } from "../state/service-edit";
 import { Fault } from "./basics";
 import { ConfirmWithin } from "./confirm-within";
 import { Dialog } from "./dialog";
+import { OutdatedNotice } from "./outdated";
 import { Preview } from "./preview";
 import { reportWrite } from "./report";
 
 const DEBOUNCE_MS = 400;
 
-export interface SpecEdit {
-  resource: Resource;
-  /** As it was when the dialog opened, so that a concurrent change is a conflict. */
-  object: Thing;
-  spec: object;
-}
+type Edit = SpecEdit | ServiceEdit;
 
 function plan({ resource, object, spec }: SpecEdit) {
   const { part, edited } = withSpec(resource, object, spec);
   return [[part], part.namespace ?? "", edited] satisfies [unknown, unknown, unknown];
+}
+
+function preview(edit: Edit, confirmWithin: string | undefined, signal: AbortSignal): Promise<Attempt> {
+  if ("resource" in edit) return attempt(...plan(edit), signal, { ...EDITOR, confirmWithin });
+  return previewService(edit, signal);
+}
+
+function save(edit: Edit, confirmWithin: string | undefined): Promise<WriteResult> {
+  if ("resource" in edit) return apply(...plan(edit), { ...EDITOR, confirmWithin });
+  return writeService(edit, { query: { confirmWithin } });
 }
 
 interface EditDialogProps {
@@ -29,12 +36,14 @@ interface EditDialogProps {
   verb: string;
   done: string;
   /** Undefined while the form is incomplete or unchanged. */
-  edit: SpecEdit | undefined;
+  edit: Edit | undefined;
+  /** The user continues from a newer version of the service. */
+  onRebase?: (current: ExposedService) => void;
   onClose: () => void;
   children: ReactNode;
 }
 
-export function EditDialog({ title, verb, done, edit, onClose, children }: EditDialogProps) {
+export function EditDialog({ title, verb, done, edit, onRebase, onClose, children }: EditDialogProps) {
   const typed = JSON.stringify(edit ?? null);
   const [settled, setSettled] = useState(typed);
   const [confirmWithin, setConfirmWithin] = useState<string>();
@@ -43,9 +52,9 @@ export function EditDialog({ title, verb, done, edit, onClose, children }: EditD
     return () => clearTimeout(timer);
   }, [typed]);
   const id = ["edit", settled, confirmWithin];
-  const planned = () => plan(JSON.parse(settled) as SpecEdit);
+  const settledEdit = () => JSON.parse(settled) as Edit;
   const write = useMutation({
-    mutationFn: () => apply(...planned(), { ...EDITOR, confirmWithin }),
+    mutationFn: () => save(settledEdit(), confirmWithin),
     onSuccess: (result) => reportWrite(done, result),
   });
   const tried = useQuery({
@@ -53,8 +62,15 @@ export function EditDialog({ title, verb, done, edit, onClose, children }: EditD
     enabled: settled !== "null",
     gcTime: 0,
     retry: false,
-    queryFn: ({ signal }) => attempt(...planned(), signal, { ...EDITOR, confirmWithin }),
+    queryFn: ({ signal }) => preview(settledEdit(), confirmWithin, signal),
   });
+  const outdated = [tried.error, write.error].find((error) => error instanceof Outdated);
+  const continueFrom = (current: ExposedService) => {
+    write.reset();
+    // The dry run of the old version ends now, and that of the new one starts after the usual pause.
+    setSettled("null");
+    onRebase?.(current);
+  };
   const footer = (
     <>
       <button type="button" className="button" onClick={onClose}>
@@ -63,7 +79,7 @@ export function EditDialog({ title, verb, done, edit, onClose, children }: EditD
       <button
         type="button"
         className={tried.data?.losses?.length ? "button danger" : "button primary"}
-        disabled={settled !== typed || !tried.isSuccess || write.isPending}
+        disabled={settled !== typed || !tried.isSuccess || write.isPending || outdated !== undefined}
         onClick={() => write.mutate(undefined, { onSuccess: onClose })}
       >
         {write.isPending ? "Saving…" : verb}
@@ -74,10 +90,16 @@ export function EditDialog({ title, verb, done, edit, onClose, children }: EditD
     <Dialog wide title={title} onClose={onClose} footer={footer}>
       {children}
       <ConfirmWithin value={confirmWithin} onChange={setConfirmWithin} replaces={tried.data?.replaces} />
-      {tried.isSuccess && <Preview attempt={tried.data} id={id} />}
-      {tried.isFetching && <span className="quiet pulse">Validating…</span>}
-      <Fault error={tried.error} what="Dry run failed." />
-      <Fault error={write.error} what="Failed to save." />
+      {outdated ? (
+        <OutdatedNotice error={outdated} onRebase={continueFrom} />
+      ) : (
+        <>
+          {tried.isSuccess && <Preview attempt={tried.data} id={id} />}
+          {tried.isFetching && <span className="quiet pulse">Validating…</span>}
+          <Fault error={tried.error} what="Dry run failed." />
+          <Fault error={write.error} what="Failed to save." />
+        </>
+      )}
     </Dialog>
   );
 }

@@ -1,6 +1,7 @@
-// Opens an object in the YAML editor, or a service in its form, if the user may update it.
+// Opens an object in the YAML editor, or a service in its form, if the user may update it. The editor only shows a part.
 import { type Resource, resources } from "../api/resources";
 import type { Thing } from "../api/types";
+import { ownerOf } from "../state/owner";
 import { useMay } from "../state/rights";
 import { formatPlace } from "../state/route";
 
@@ -10,13 +11,13 @@ export function EditLink({ thing, resource }: { thing: Thing; resource: Resource
   if (!may) return null;
   return (
     <a className="button quiet tiny" href={formatPlace(["apply"], { kind: resource.kind, namespace, name })}>
-      Edit
+      {ownerOf(thing) ? "View" : "Edit"}
     </a>
   );
 }
 
 export function EditService({ name, namespace }: { name: string; namespace: string }) {
-  if (!useMay("patch", resources.exposedService, namespace)) return null;
+  if (!useMay("patch", resources.exposedService, namespace, undefined, name)) return null;
   return (
     <a className="button quiet tiny" href={formatPlace(["expose", namespace, name])}>
       Edit

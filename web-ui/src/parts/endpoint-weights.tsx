@@ -1,70 +1,51 @@
-// The form for the weights of a Backend's endpoints.
+// The form for the weights of the endpoints of a service or a Backend.
 import { useState } from "react";
-import { resources } from "../api/resources";
-import type { Backend, Thing } from "../api/types";
-import { addressOf } from "../state/canary";
+import type { Backend } from "../api/types";
 import { withServer } from "../state/format";
-import { useMay } from "../state/rights";
+import { type ListedEndpoint, endpointsOf, serversEdit } from "../state/servers";
 import { Warnings } from "./basics";
 import { EditDialog } from "./edit-dialog";
 import { Listing } from "./listing";
+import { ServersButton, type ServersDialogProps } from "./servers-button";
 
 const PAGE_SIZE = 12;
 
-export function EndpointWeights({ backend, ports }: { backend: Backend; ports: number[] }) {
-  const [opened, setOpened] = useState<Backend>();
-  if (!useMay("patch", resources.backend, backend.metadata.namespace)) return null;
+const labelOf = ({ address, server }: ListedEndpoint): string => withServer({ endpoint: address, server }) ?? "";
+
+export function EndpointWeights({ backend }: { backend: Backend }) {
+  const title = `Endpoint weights of ${backend.metadata.name}`;
   return (
-    <>
-      <button
-        type="button"
-        className="button tiny"
-        onClick={() => setOpened(backend)}
-        aria-label={`Endpoint weights of ${backend.metadata.name}`}
-      >
-        Endpoint weights…
-      </button>
-      {opened && <WeightsForm backend={opened} ports={ports} onClose={() => setOpened(undefined)} />}
-    </>
+    <ServersButton backend={backend} text="Endpoint weights…" label={title} title={title}>
+      {(props) => <WeightsForm {...props} />}
+    </ServersButton>
   );
 }
 
-function WeightsForm({ backend, ports, onClose }: { backend: Backend; ports: number[]; onClose: () => void }) {
-  const { metadata, spec } = backend;
-  const labelOf = (one: (typeof spec.endpoints)[number]) =>
-    withServer({ endpoint: addressOf(one, ports), server: one.server ?? undefined }) ?? "";
-  const [weights, setWeights] = useState(
-    () => new Map(spec.endpoints.map((one) => [labelOf(one), String(one.weight ?? 1)])),
-  );
-  const isValid = [...weights.values()].every((weight) => /^\d+$/.test(weight));
-  const endpoints = spec.endpoints.map((one) => ({ ...one, weight: Number(weights.get(labelOf(one))) }));
-  const isChanged = spec.endpoints.some(({ weight = 1 }, index) => weight !== endpoints[index]?.weight);
-  const edit =
-    isValid && isChanged
-      ? { resource: resources.backend, object: backend as Thing, spec: { ...spec, endpoints } }
-      : undefined;
+function WeightsForm({ source, ...dialog }: ServersDialogProps) {
+  // By address, and only what the user has typed, so that the other weights follow a newer version.
+  const [typed, setTyped] = useState(new Map<string, string>());
+  const endpoints = endpointsOf(source);
+  const textOf = ({ address, weight }: ListedEndpoint) => typed.get(address) ?? String(weight);
+  const isValid = endpoints.every((one) => /^\d+$/.test(textOf(one)));
+  const changed = endpoints.filter((one) => Number(textOf(one)) !== one.weight);
+  const weights = new Map(changed.map((one) => [one.address, Number(textOf(one))]));
+  const edit = isValid && changed.length > 0 ? serversEdit(source, { weights }) : undefined;
   return (
-    <EditDialog
-      title={`Endpoint weights of ${metadata.name}`}
-      verb="Save weights"
-      done={`Endpoint weights of ${metadata.name} updated`}
-      edit={edit}
-      onClose={onClose}
-    >
+    <EditDialog {...dialog} verb="Save weights" done={`${dialog.title} updated`} edit={edit}>
       <p className="quiet">
         Endpoints share the Backend’s new sessions in proportion to their weights, in every service that uses it.
       </p>
-      <Listing items={[...weights.keys()]} what="endpoints" text={(name) => name} size={PAGE_SIZE}>
+      <Listing items={endpoints} what="endpoints" text={labelOf} size={PAGE_SIZE}>
         {(shown) => (
           <div className="spec-fields">
-            {shown.map((name) => (
-              <label key={name} className="field message">
-                {name}
+            {shown.map((one) => (
+              <label key={labelOf(one)} className="field message">
+                {labelOf(one)}
                 <input
                   className="input"
                   inputMode="numeric"
-                  value={weights.get(name)}
-                  onChange={(event) => setWeights(new Map(weights).set(name, event.target.value))}
+                  value={textOf(one)}
+                  onChange={(event) => setTyped(new Map(typed).set(one.address, event.target.value))}
                 />
               </label>
             ))}

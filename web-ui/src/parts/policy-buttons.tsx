@@ -4,13 +4,15 @@ import { resources } from "../api/resources";
 import type { Thing } from "../api/types";
 import { useEffectivePolicy } from "../state/effective-policy";
 import { useNamespace, useObjects } from "../state/objects";
+import { isPartOf, ownerOf } from "../state/owner";
 import { FORMS, type FormName } from "../state/policy-forms";
 import { type Configured, type Target, describe, editOf, edits, targetsOf } from "../state/policy-targets";
 import { useMay } from "../state/rights";
 import { type Service, useServices } from "../state/services";
-import { Empty, Fault, Loading } from "./basics";
+import { Empty, Fault, Loading, Warnings } from "./basics";
 import { Dialog } from "./dialog";
-import { PolicyEditor } from "./policy-editor";
+import { OpenedService } from "./opened-service";
+import { PolicyEditor, ServicePolicyEditor } from "./policy-editor";
 import { SettingsTable } from "./settings-in-force";
 
 /** `within` is a Gateway or a route; without it, a form offers every target. It opens with the first that is `preferred`, or else the first. */
@@ -26,10 +28,7 @@ export function PolicyButtons({
   const [open, setOpen] = useState<FormName>();
   const chosen = useNamespace();
   const { name, namespace = chosen } = within?.metadata ?? {};
-  const client = useMay("patch", resources.clientTrafficPolicy, namespace);
-  const route = useMay("patch", resources.backendTrafficPolicy, namespace);
-  const backend = useMay("patch", resources.backend, namespace);
-  const may = { health: backend || route, limits: client, acl: client, forwarding: route, standby: backend };
+  const may = useMayEdit(namespace, within);
   return (
     <>
       {forms
@@ -48,6 +47,25 @@ export function PolicyButtons({
       {open && <PolicyDialog form={open} within={within} preferred={preferred} onClose={() => setOpen(undefined)} />}
     </>
   );
+}
+
+/** The forms that the user may save. */
+function useMayEdit(namespace: string | undefined, within: Thing | undefined): Record<FormName, boolean | undefined> {
+  const owner = within && ownerOf(within);
+  const client = useMay("patch", resources.clientTrafficPolicy, namespace);
+  const route = useMay("patch", resources.backendTrafficPolicy, namespace);
+  const backend = useMay("patch", resources.backend, namespace);
+  const service = useMay("patch", resources.exposedService, namespace, undefined, owner?.name);
+  if (!owner) return { health: backend || route, limits: client, acl: client, forwarding: route, standby: backend };
+  // Whoever may patch Backends may patch a service as far as its Backend changes. Any other permission is for the whole service.
+  const whole = service && backend === false;
+  return {
+    health: service,
+    limits: client || whole,
+    acl: client || whole,
+    forwarding: route || whole,
+    standby: service,
+  };
 }
 
 function PolicyDialog({
@@ -111,30 +129,35 @@ function PolicyDialog({
     routes && routes.length > 1
       ? [...edit.notes, `This applies to several services: ${routes.join(", ")}.`]
       : edit.notes;
-  const own = describe({
-    kind: edit.resource.kind,
-    namespace: edit.object.metadata?.namespace,
-    name: edit.object.metadata?.name,
-  });
+  const written = "service" in edit ? all.filter((one) => isPartOf(one, edit.service)) : [edit.object];
+  const own = written.map(({ kind, metadata }) =>
+    describe({ kind, namespace: metadata?.namespace, name: metadata?.name }),
+  );
   const others =
-    effective.data?.settings?.filter(({ field = "", source }) => edits(form, field) && source !== own) ?? [];
+    effective.data?.settings?.filter(({ field = "", source = "" }) => edits(form, field) && !own.includes(source)) ??
+    [];
+  const selector = (
+    <label className="row target">
+      Applies to
+      <select className="input" value={chosen} onChange={(event) => setChosen(event.target.value)}>
+        {targets.map(describe).map((text) => (
+          <option key={text}>{text}</option>
+        ))}
+      </select>
+    </label>
+  );
+  const children = (
+    <>
+      <Warnings texts={notes} />
+      {others.length > 0 && <SettingsTable settings={others} />}
+    </>
+  );
+  const props = { form, selector, children, onClose };
+  if (!("service" in edit)) return <PolicyEditor key={chosen} edit={edit} {...props} />;
   return (
-    <PolicyEditor
-      key={chosen}
-      form={form}
-      edit={{ ...edit, notes }}
-      others={others.length > 0 && <SettingsTable settings={others} />}
-      onClose={onClose}
-    >
-      <label className="row target">
-        Applies to
-        <select className="input" value={chosen} onChange={(event) => setChosen(event.target.value)}>
-          {targets.map(describe).map((text) => (
-            <option key={text}>{text}</option>
-          ))}
-        </select>
-      </label>
-    </PolicyEditor>
+    <OpenedService key={chosen} service={edit.service} title={FORMS[form].title} onClose={onClose}>
+      {(service, onRebase) => <ServicePolicyEditor service={service} onRebase={onRebase} {...props} />}
+    </OpenedService>
   );
 }
 

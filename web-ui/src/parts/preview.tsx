@@ -1,6 +1,7 @@
 // The result of a dry run: each object's diff, the changes to Maglev tables, and the impact on sessions.
 import { useQuery } from "@tanstack/react-query";
 import type { Attempt } from "../state/manifests";
+import { ownerOf } from "../state/owner";
 import { rejections } from "../state/rejections";
 import { tableChanges } from "../state/table-changes";
 import { Badge, Fault } from "./basics";
@@ -45,7 +46,7 @@ export function Preview({ attempt, id, onDeleted }: { attempt: Attempt; id: unkn
                 >
                   {one.is}
                 </Badge>
-                {onDeleted && one.is !== "new" && (
+                {onDeleted && one.is !== "new" && !ownerOf(one.becomes ?? {}) && (
                   <Delete
                     resource={one.part.resource}
                     name={one.part.name}

@@ -1,7 +1,7 @@
 // A service that redirects HTTP to HTTPS: its row in the list of services, and its page.
 import type { Thing } from "../api/types";
-import { EXPOSE_LABEL } from "../state/expose-form";
 import { addressLabel, frontendsOf } from "../state/listeners";
+import { ownerOf } from "../state/owner";
 import { serviceUrl } from "../state/services";
 import { onObject } from "../state/shell";
 import type { GatewayNode } from "../state/topology";
@@ -41,8 +41,8 @@ export function Redirects({ nodes }: { nodes: GatewayNode[] }) {
 }
 
 export function RedirectDetails({ node }: { node: GatewayNode }) {
-  const { name = "", namespace = "", labels } = node.gateway.metadata ?? {};
-  const isExposed = labels?.[EXPOSE_LABEL] === name;
+  const { name = "", namespace = "" } = node.gateway.metadata ?? {};
+  const isExposed = ownerOf(node.gateway as Thing) !== undefined;
   const of = `Redirect ${node.key}`;
   return (
     <article className="stack" aria-label={of}>

@@ -2,16 +2,16 @@
 import { useState } from "react";
 import { resources } from "../api/resources";
 import type { Backend } from "../api/types";
-import { type BackendRef, refsOf, sharedPorts, withRefs } from "../state/canary";
-import { EXPOSE_LABEL } from "../state/expose-form";
+import { type BackendRef, refsOf, withRefs } from "../state/canary";
 import { share } from "../state/format";
 import { useObjects } from "../state/objects";
+import { ownerOf } from "../state/owner";
 import { useMay } from "../state/rights";
 import type { Service } from "../state/services";
 import { originOf } from "../state/topology";
 import { AddServer } from "./add-server";
 import { Badge, Card } from "./basics";
-import { CanaryDialog } from "./canary";
+import { AddCanary } from "./canary";
 import { EditDialog } from "./edit-dialog";
 import { EditLink } from "./edit-link";
 import { Endpoint } from "./endpoint";
@@ -25,35 +25,28 @@ import { vacancy } from "./writers";
 /** A rule has at most 16 backendRefs, so the table needs no pages. */
 export function ServiceBackends({ service }: { service: Service }) {
   const namespace = service.route.metadata?.namespace ?? "";
-  const [dialog, setDialog] = useState<"weights" | "canary">();
+  const [isWeighting, setWeighting] = useState(false);
   const mayChange = useMay("patch", service.resource, namespace);
-  const mayAdd = useMay("patch", resources.backend, namespace);
   const all = useObjects<Backend>(resources.backend).items;
   const refs = refsOf(service.route);
   const backends = refs.map((ref) =>
     all.find(({ metadata }) => `Backend/${metadata.namespace}/${metadata.name}` === originOf(ref, namespace)),
   );
-  const close = () => setDialog(undefined);
   // A canary joins the first Backend that takes traffic.
-  const inUse = backends.findIndex((backend, index) => backend && refs[index]?.weight !== 0);
-  const [serving, servingRef] = [backends[inUse], refs[inUse]];
+  const serving = backends.find((backend, index) => backend && refs[index]?.weight !== 0);
   const actions = (
     <>
       {mayChange && refs.length > 1 && (
         <button
           type="button"
           className="button tiny"
-          onClick={() => setDialog("weights")}
+          onClick={() => setWeighting(true)}
           aria-label={`Weights of ${service.name}`}
         >
           Weights…
         </button>
       )}
-      {mayAdd && serving && !serving.spec.singleWriter && (
-        <button type="button" className="button tiny" onClick={() => setDialog("canary")}>
-          Add a canary…
-        </button>
-      )}
+      {serving && !serving.spec.singleWriter && <AddCanary name={service.name} backend={serving} />}
     </>
   );
   return (
@@ -69,10 +62,7 @@ export function ServiceBackends({ service }: { service: Service }) {
           />
         ))}
       </Table>
-      {dialog === "weights" && <WeightsDialog node={service} onClose={close} />}
-      {dialog === "canary" && serving && servingRef && (
-        <CanaryDialog name={service.name} backend={serving} ports={sharedPorts(serving, servingRef)} onClose={close} />
-      )}
+      {isWeighting && <WeightsDialog node={service} onClose={() => setWeighting(false)} />}
     </Card>
   );
 }
@@ -93,7 +83,9 @@ function Row({
   const refs = refsOf(service.route);
   const total = refs.reduce((sum, { weight = 1 }) => sum + weight, 0);
   const { weight = 1, kind = "Service", name, namespace = service.route.metadata?.namespace } = ref;
-  const ports = backend ? sharedPorts(backend, ref) : [];
+  const isPart = backend !== undefined && ownerOf(backend) !== undefined;
+  // If a service has a route for each port, its Backend has each server once for each.
+  const endpoints = backend?.spec.endpoints.filter(({ port }) => !isPart || !ref.port || port === ref.port) ?? [];
   const writer = backend?.status?.writer;
   return (
     <tr>
@@ -119,12 +111,10 @@ function Row({
       </td>
       <td className="wide">
         <div className="row tight end">
-          {backend && <AddServer backend={backend} ports={ports} />}
-          {backend && <RemoveServer backend={backend} ports={ports} />}
+          {backend && <AddServer backend={backend} />}
+          {backend && <RemoveServer backend={backend} hasSeveral={endpoints.length > 1} />}
           {backend && writer && <SwitchoverButton backend={backend} />}
-          {backend && !writer && backend.spec.endpoints.length > 1 && (
-            <EndpointWeights backend={backend} ports={ports} />
-          )}
+          {backend && !writer && endpoints.length > 1 && <EndpointWeights backend={backend} />}
           {mayChange && weight === 0 && refs.length > 1 && (
             <button
               type="button"
@@ -135,7 +125,7 @@ function Row({
               Remove…
             </button>
           )}
-          {!backend?.metadata.labels?.[EXPOSE_LABEL] && (
+          {!isPart && (
             <EditLink
               thing={{ metadata: { name, ...(namespace && { namespace }) } }}
               resource={kind === "Backend" ? resources.backend : resources.service}

@@ -1,10 +1,8 @@
 import { expect, it } from "vitest";
-import { type Endpoint, endpointsOf, withCanary } from "./canary";
-
-const server = (weight: number | undefined) => ({ ip: "10.0.0.1", port: 80, weight }) as Endpoint;
+import { canaryWeights } from "./canary";
 
 it.each([
-  [[undefined], [9, 1]],
+  [[1], [9, 1]],
   [
     [2, 1, 0],
     [6, 3, 0, 1],
@@ -14,14 +12,14 @@ it.each([
     [1_000_000, 1, 111_111],
   ],
 ])("gives a canary 10 percent beside the weights %j", (weights, expected) => {
-  expect(withCanary(weights.map(server), [server(undefined)], 10).map(({ weight }) => weight)).toEqual(expected);
+  const endpoints = weights.map((weight, index) => ({ address: `old-${index}`, weight }));
+  expect([...canaryWeights(endpoints, ["new"], 10).values()]).toEqual(expected);
 });
 
-it("gives a server every port that the others share", () => {
-  expect(endpointsOf("v2=10.0.0.2", [80, 81])).toEqual([
-    { ip: "10.0.0.2", port: 80, server: "v2" },
-    { ip: "10.0.0.2", port: 81, server: "v2" },
-  ]);
-  expect(endpointsOf("10.0.0.2:80", [80, 81])).toBeUndefined();
-  expect(endpointsOf("10.0.0.2", [])).toBeUndefined();
+it("leaves the weights of standby endpoints alone", () => {
+  const endpoints = [
+    { address: "old", weight: 1 },
+    { address: "spare", weight: 5, standby: true },
+  ];
+  expect(Object.fromEntries(canaryWeights(endpoints, ["new"], 25))).toEqual({ old: 3, new: 1 });
 });

@@ -1,14 +1,12 @@
 // The fields of the Expose form, as an ExposedService and as a `guideway expose` command. The API validates them.
 import { parse, stringify } from "yaml";
-import { resources } from "../api/resources";
 import type { ExposedService } from "../api/types";
 import type { Allowed } from "./effective-policy";
 import { CHECK_TYPES, settingOf } from "./field-table";
+import { isObject, withRemovals } from "./merge-patch";
+import { rebase } from "./rebase";
 import { word } from "./shell";
-
-export const EXPOSE_LABEL = "guideway.dev/expose";
-
-export const ROUTES = { TCP: resources.tcpRoute, UDP: resources.udpRoute, TLS: resources.tlsRoute };
+import { type Spec, list } from "./spec-fields";
 
 /** A UDP check needs a request, which the Health check form can set. */
 export const CHECKS = [...CHECK_TYPES.filter((type) => type !== "UDP"), "HTTPS", "passive", "none"];
@@ -17,7 +15,7 @@ export const CHECKS = [...CHECK_TYPES.filter((type) => type !== "UDP"), "HTTPS",
 export interface ExposeForm {
   name: string;
   namespace: string;
-  protocol: keyof typeof ROUTES | "";
+  protocol: "" | "TCP" | "UDP" | "TLS";
   ports: string;
   endpoints: string;
   standby: string;
@@ -90,51 +88,18 @@ export const emptyForm = (namespace: string): ExposeForm => ({
   backendPolicy: "",
 });
 
-export const list = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean);
-const isPort = (text: string): boolean => /^\d+$/.test(text) && Number(text) >= 1 && Number(text) <= 65_535;
-const isIPv4 = (text: string): boolean => /^((25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)(\.(?!$)|$)){4}$/.test(text);
-
-/** An entry of a Backend's `spec.endpoints`. The API validates the inside of an IPv6 address. */
-export function endpoint(text: string): object | undefined {
-  const [, server, rest] = /^([^=]+)=([^=]+)$/.exec(text) ?? [];
-  const named = rest && endpoint(rest);
-  if (named) return { ...named, server };
-  const [, ipv6, host = "", digits = ""] = /^(?:\[([\da-f.]*:[\da-f:.]+)\]|([\w.-]+)):(\d+)$/i.exec(text) ?? [];
-  if (!isPort(digits)) return undefined;
-  const port = Number(digits);
-  if (ipv6 || isIPv4(host)) return { ip: ipv6 ?? host, port };
-  // Digits and dots alone are a mistyped IPv4 address.
-  return /[a-z]/i.test(host) ? { hostname: host, port } : undefined;
-}
-
-type Settings = { [field: string]: unknown };
-type Value = string | boolean | (string | number)[] | Settings | null;
-
-const isSettings = (value: unknown): value is Settings =>
-  typeof value === "object" && value !== null && !Array.isArray(value);
+type Value = string | boolean | (string | number)[] | Spec | null;
 
 /** Text that is no YAML object is sent as it is, and the API says what it needs. */
 function settingsOf(text: string): Value {
   if (text.trim() === "") return null;
   try {
     const settings: unknown = parse(text);
-    return isSettings(settings) ? settings : text;
+    return isObject(settings) ? settings : text;
   } catch {
     return text;
   }
 }
-
-/** The merge patch that turns `before` into `after`: a removed setting is null. */
-function withRemovals(after: Settings, before: unknown): Settings {
-  const old = isSettings(before) ? before : {};
-  const kept = Object.entries(after).map(([field, value]): [string, unknown] => [
-    field,
-    isSettings(value) ? withRemovals(value, old[field]) : value,
-  ]);
-  return Object.fromEntries([...Object.keys(old).map((field): [string, unknown] => [field, null]), ...kept]);
-}
-
-const impliesAffinity = (protocol: string | undefined, ports: unknown[] = []) => protocol === "UDP" && ports.length > 1;
 
 /** Every field that the form shows, with null for an empty one. */
 function valuesOf(form: ExposeForm): Record<string, Value> {
@@ -163,31 +128,38 @@ function valuesOf(form: ExposeForm): Record<string, Value> {
   };
 }
 
-/** `spec` of the request: the fields that are filled in, or after loading a service those that differ from it. */
-export function specOf(form: ExposeForm, loaded = emptyForm("")): Record<string, Value> {
+/** The fields that are filled in, or after loading a service those that differ from it. */
+function changesOf(form: ExposeForm, loaded = emptyForm("")): Record<string, Value> {
   const before = valuesOf(loaded);
   const isRequired = (field: string) => ["ports", "protocol", "endpoints"].includes(field);
   const changed = Object.entries(valuesOf(form)).filter(
     ([field, value]) =>
       JSON.stringify(value) !== JSON.stringify(before[field]) && (value !== null || !isRequired(field)),
   );
-  const spec = Object.fromEntries(
-    changed.map(([field, value]) => [field, isSettings(value) ? withRemovals(value, before[field]) : value]),
+  return Object.fromEntries(
+    changed.map(([field, value]) => [field, isObject(value) ? withRemovals(value, before[field]) : value]),
   );
-  // Null would stand for the default, which is on.
-  return spec.affinity === null && impliesAffinity(form.protocol, list(form.ports))
-    ? { ...spec, affinity: false }
-    : spec;
 }
 
-/** The kind of the route that has the name of a service. A site of plain HTTP alone has a TCPRoute. */
-export function routeKindOf(spec: ExposedService["spec"] = {}): string {
-  const hasTls = spec.hostnames && spec.ports?.some((port) => !(spec.httpPorts ?? [80]).includes(port));
-  return spec.protocol === "UDP" ? "UDPRoute" : hasTls ? "TLSRoute" : "TCPRoute";
+/** `spec` of the request. */
+export function specOf(form: ExposeForm, loaded?: ExposeForm): Record<string, Value> {
+  const changes = changesOf(form, loaded);
+  // Null would stand for the default, which may be on.
+  if (changes.affinity === null) {
+    delete changes.affinity;
+    changes.reset = ["affinity"];
+  }
+  return changes;
 }
 
-export function formOf({ metadata, spec = {} }: ExposedService): ExposeForm {
-  const [, type = "", argument = ""] = /^([^:]*):?(.*)$/.exec(spec.check ?? "") ?? [];
+/** The choice among `CHECKS` that a service's `check` stands for, and what follows its colon. */
+export function splitCheck(check = ""): { type: string; argument: string } {
+  const [, name = "", argument = ""] = /^([^:]*):?(.*)$/.exec(check) ?? [];
+  return { type: CHECKS.find((type) => type.toLowerCase() === name.toLowerCase()) ?? "", argument };
+}
+
+export function formOf({ metadata, spec = {}, status }: ExposedService): ExposeForm {
+  const { type, argument } = splitCheck(spec.check);
   return {
     name: metadata?.name ?? "",
     namespace: metadata?.namespace ?? "",
@@ -200,10 +172,10 @@ export function formOf({ metadata, spec = {} }: ExposedService): ExposeForm {
     allow: spec.allow?.join(" ") ?? "",
     deny: spec.deny?.join(" ") ?? "",
     backend: spec.backend ? stringify(spec.backend) : "",
-    check: CHECKS.find((name) => name.toLowerCase() === type.toLowerCase()) ?? "",
+    check: type,
     argument,
     forwarding: spec.forwarding ?? "",
-    affinity: spec.affinityGroup || (spec.affinity ?? impliesAffinity(spec.protocol, spec.ports)) ? "ClientIP" : "",
+    affinity: status?.affinity ? "ClientIP" : "",
     affinityGroup: spec.affinityGroup ?? "",
     idleTimeout: spec.idleTimeout ?? "",
     proxyProtocol: spec.proxyProtocol ?? "",
@@ -212,6 +184,27 @@ export function formOf({ metadata, spec = {} }: ExposedService): ExposeForm {
     clientPolicy: spec.clientPolicy ? stringify(spec.clientPolicy) : "",
     backendPolicy: spec.backendPolicy ? stringify(spec.backendPolicy) : "",
   };
+}
+
+const SEPARATORS = {
+  ports: ", ",
+  endpoints: "\n",
+  standby: " ",
+  hostnames: " ",
+  addresses: " ",
+  allow: " ",
+  deny: " ",
+};
+
+/** The form of a newer version of the service, with what was typed into that of the opened one. */
+export const rebasedForm = (opened: ExposedService, typed: ExposeForm, current: ExposedService): ExposeForm =>
+  rebase(formOf(opened), typed, formOf(current), SEPARATORS);
+
+/** Whether the ACL is in `clientPolicy.authorization`, beside which `allow` and `deny` cannot stand. An empty field keeps that of `kept`. */
+export function hasAclRules(form: ExposeForm, kept?: ExposedService): boolean {
+  const typed = settingsOf(form.clientPolicy);
+  if (isObject(typed) && "authorization" in typed) return typed.authorization !== null;
+  return kept?.spec?.clientPolicy?.authorization !== undefined;
 }
 
 const FLAGS: Record<string, string | undefined> = {
@@ -229,16 +222,13 @@ const FLAGS: Record<string, string | undefined> = {
 
 /** The command that sends the same request; undefined if it has no flag for a change. */
 export function exposeCommand(form: ExposeForm, loaded?: ExposeForm): string | undefined {
-  const spec = specOf(form, loaded);
+  const spec = changesOf(form, loaded);
   if ("deny" in spec || "backend" in spec || spec.hostnames === null) return undefined;
-  const entries = Object.entries(spec).map(([field, value]) => ({
-    flag: FLAGS[field] ?? field,
-    value: value === false ? null : value,
-  }));
+  const entries = Object.entries(spec).map(([field, value]) => ({ flag: FLAGS[field] ?? field, value }));
   const flags = entries.flatMap(({ flag, value }) => {
     if (flag === "protocol") return value === "UDP" ? ["--udp"] : [];
     if (value === true) return [`--${flag}`];
-    if (isSettings(value)) return [`--${flag} ${word(JSON.stringify(value))}`];
+    if (isObject(value)) return [`--${flag} ${word(JSON.stringify(value))}`];
     return value === null
       ? []
       : [flag === "port" ? String(value) : value].flat().map((one) => `--${flag} ${word(String(one))}`);

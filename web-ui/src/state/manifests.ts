@@ -6,6 +6,7 @@ import { type Resource, path, resourceOf } from "../api/resources";
 import type { Thing } from "../api/types";
 import { type ManagedFields, applyConfiguration } from "./apply-configuration";
 import { type DiffLine, diff, differs } from "./diff";
+import { type ServiceName, ownerOf } from "./owner";
 
 /** Times that an object is replaced which the server changes meanwhile. */
 const TRIES = 5;
@@ -95,11 +96,20 @@ export function bare(thing: Thing): Thing {
 export const readable = (thing: Thing): string => stringify(bare(thing)).trimEnd();
 
 /** Reads an object that is to be edited. */
-export async function openToEdit(resource: Resource, name: string, namespace: string | undefined): Promise<Opened> {
-  return opened(keyOf(resource, name, namespace), (await ask<Thing>(path(resource, name, namespace))).body);
+export async function openToEdit(resource: Resource, name: string, namespace: string | undefined): Promise<Opened & { owner?: ServiceName }> {
+  const { body } = await ask<Thing>(path(resource, name, namespace));
+  const owner = ownerOf(body);
+  return { ...opened(keyOf(resource, name, namespace), body), ...(owner && { owner }) };
 }
 
 const opened = (key: string, object: Thing): Opened => ({ key, text: readable(object), version: object.metadata?.resourceVersion });
+
+export interface SpecEdit {
+  resource: Resource;
+  /** As it was when the dialog opened, so that a concurrent change is a conflict. */
+  object: Thing;
+  spec: object;
+}
 
 /** The edit that gives an object another spec. An object that is not stored yet is created. */
 export function withSpec(resource: Resource, object: Thing, spec: unknown): { part: Part; edited: Opened } {
@@ -199,6 +209,8 @@ export interface Tried {
   is: "new" | "changed" | "same" | "deleted";
   /** The object as it would be. */
   becomes: Thing | undefined;
+  /** The Backend that a service would have, from which its tables follow. */
+  backend?: Thing | undefined;
   lines: DiffLine[];
 }
 

@@ -1,17 +1,17 @@
 // The fields of the policy forms. The API validates their values in a dry run.
-import { FORWARDING_MODES, endpoint, list } from "./expose-form";
+import { type BackendEndpoint, addressOf, backendEndpoint } from "./backend-endpoint";
+import { FORWARDING_MODES } from "./expose-form";
 import { CHECK_TYPES } from "./field-table";
-import { type Field, type Spec, type Values, fieldsOf, get, set } from "./spec-fields";
-import { socket } from "./topology";
+import { type Field, type Spec, type Values, fieldsOf, get, list, set } from "./spec-fields";
 
-const ACTIVE = "healthCheck.active";
+export const ACTIVE = "healthCheck.active";
 const backend = fieldsOf("Backend");
 const client = fieldsOf("ClientTrafficPolicy");
 /** The types that `tls` makes run over TLS. For HTTP, that is the choice HTTPS. */
-const OVER_TLS = ["TCP", "GRPC", "Galera", "Redis", "MQTT", "SMTP"];
+export const OVER_TLS = ["TCP", "GRPC", "Galera", "Redis", "MQTT", "SMTP"];
 const UNVERIFIED = {};
 
-function probeOf(spec: Spec): string {
+export function probeOf(spec: Spec): string {
   const type = get(spec, ACTIVE) ? String(get(spec, `${ACTIVE}.type`) ?? "TCP") : "";
   return type === "HTTP" && get(spec, `${ACTIVE}.tls`) ? "HTTPS" : type;
 }
@@ -62,20 +62,25 @@ function payload(name: string, label: string, hint: string): Field {
   );
 }
 
-const health: Field[] = [
+/** The fields of a health check, in the order of the form. */
+export const HEALTH = {
   probe,
   overTls,
-  ofProbe(backend.text(`${ACTIVE}.http.path`, "Path"), "HTTP"),
-  ofProbe(backend.text(`${ACTIVE}.dns.name`, "Zone"), "DNS"),
-  ofProbe(backend.text(`${ACTIVE}.tls.hostname`, "Server name", "Sent as SNI."), "TLS"),
-  payload("send", "Request", "Text to send."),
-  payload("receive", "Response", "Text that the reply must contain."),
-  ofProbe(backend.text(`${ACTIVE}.interval`, "Interval")),
-  ofProbe(backend.text(`${ACTIVE}.timeout`, "Timeout")),
-  ofProbe(backend.number(`${ACTIVE}.unhealthyThreshold`, "Unhealthy threshold", "Failed probes in a row.")),
-  ofProbe(backend.number(`${ACTIVE}.healthyThreshold`, "Healthy threshold", "Passed probes in a row.")),
-  ofProbe(backend.number(`${ACTIVE}.overrides.port`, "Probe port")),
-  {
+  path: ofProbe(backend.text(`${ACTIVE}.http.path`, "Path"), "HTTP"),
+  zone: ofProbe(backend.text(`${ACTIVE}.dns.name`, "Zone"), "DNS"),
+  serverName: ofProbe(backend.text(`${ACTIVE}.tls.hostname`, "Server name", "Sent as SNI."), "TLS"),
+  request: payload("send", "Request", "Text to send."),
+  response: payload("receive", "Response", "Text that the reply must contain."),
+  interval: ofProbe(backend.text(`${ACTIVE}.interval`, "Interval")),
+  timeout: ofProbe(backend.text(`${ACTIVE}.timeout`, "Timeout")),
+  unhealthyThreshold: ofProbe(
+    backend.number(`${ACTIVE}.unhealthyThreshold`, "Unhealthy threshold", "Failed probes in a row."),
+  ),
+  healthyThreshold: ofProbe(
+    backend.number(`${ACTIVE}.healthyThreshold`, "Healthy threshold", "Passed probes in a row."),
+  ),
+  port: ofProbe(backend.number(`${ACTIVE}.overrides.port`, "Probe port")),
+  passive: {
     label: "Passive check",
     hint: "Ejects endpoints whose sessions fail.",
     options: [
@@ -85,7 +90,7 @@ const health: Field[] = [
     read: (spec) => (get(spec, "healthCheck.passive") ? "on" : ""),
     write: (spec, text) => set(spec, "healthCheck.passive", text ? {} : undefined),
   },
-];
+} satisfies Record<string, Field>;
 
 function rateLimit(scope: "listener" | "client"): Field[] {
   const path = `connection.rateLimit.${scope}`;
@@ -112,7 +117,7 @@ const limits: Field[] = [
   client.number("udp.maxFlowsPerClient", "UDP flows per client"),
 ];
 
-interface Rule {
+export interface Rule {
   name?: string;
   action: string;
   principal: { clientCIDRs: string[] };
@@ -163,25 +168,17 @@ function cidrs(action: string, label: string): Field {
   };
 }
 
-interface Endpoint {
-  ip?: string;
-  hostname?: string;
-  port: number;
-  backup?: boolean | undefined;
-}
-
 /** An endpoint that moves between the two lists keeps its weight and zone. */
 function endpoints(backup: boolean, label: string): Field {
-  const all = (spec: Spec) => (spec.endpoints ?? []) as Endpoint[];
-  const address = ({ ip, hostname, port }: Endpoint) => socket(ip ?? hostname ?? "", port);
+  const all = (spec: Spec) => (spec.endpoints ?? []) as BackendEndpoint[];
   const read = (spec: Spec) =>
     all(spec)
       .filter((one) => Boolean(one.backup) === backup)
-      .map(address)
+      .map(addressOf)
       .join("\n");
   const write = (spec: Spec, text: string, original: Spec) => {
     const own = list(text).map((typed) => {
-      const found = all(original).find((one) => address(one) === typed) ?? endpoint(typed);
+      const found = all(original).find((one) => addressOf(one) === typed) ?? backendEndpoint(typed);
       if (!found) throw new Error(`“${typed}” must be HOST:PORT, such as 10.0.0.1:5432.`);
       return { ...found, backup: backup || undefined };
     });
@@ -191,26 +188,22 @@ function endpoints(backup: boolean, label: string): Field {
   return { label, hint: "One HOST:PORT per line.", multiline: true, read, write };
 }
 
-const standby = [
-  endpoints(false, "Primary endpoints"),
-  endpoints(true, "Standby endpoints"),
+export const STANDBY_SETTINGS = [
   backend.choice("standby.mode", "Standby mode", "All share the traffic, or the first that is up takes it."),
   backend.choice("standby.failback", "Failback", "What happens to standby sessions when a primary is back."),
 ];
 
-const forwarding: Field[] = [
-  {
-    ...fieldsOf("BackendTrafficPolicy").text("forwarding.mode", "Mode"),
-    hint: "Existing sessions keep their mode.",
-    options: FORWARDING_MODES,
-  },
-];
+export const FORWARDING_MODE: Field = {
+  ...fieldsOf("BackendTrafficPolicy").text("forwarding.mode", "Mode"),
+  hint: "Existing sessions keep their mode.",
+  options: FORWARDING_MODES,
+};
 
 export const FORMS = {
   health: {
     title: "Health check",
     lead: "Every node probes each endpoint, and avoids those that fail.",
-    fields: health,
+    fields: Object.values<Field>(HEALTH),
   },
   limits: {
     title: "Limits",
@@ -225,12 +218,12 @@ export const FORMS = {
   forwarding: {
     title: "Forwarding",
     lead: "Auto uses NAT where it works, and the proxy elsewhere. NAT needs a floating address. DirectReturn needs the listener’s address on each endpoint’s loopback.",
-    fields: forwarding,
+    fields: [FORWARDING_MODE],
   },
   standby: {
     title: "Standby",
     lead: "Standby endpoints take traffic only while no primary endpoint answers.",
-    fields: standby,
+    fields: [endpoints(false, "Primary endpoints"), endpoints(true, "Standby endpoints"), ...STANDBY_SETTINGS],
   },
 };
 

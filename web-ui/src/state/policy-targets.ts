@@ -1,8 +1,8 @@
 // Finds the object that a policy form edits: the target's policy that has the form's settings, or else its oldest, or else a new one.
-// The dry run says which settings an edit overrides.
+// For a part of a service, that service takes the place of all but the first. The dry run says which settings an edit overrides.
 import { type Resource, apiVersion, resourceOf, resources } from "../api/resources";
 import type { Thing } from "../api/types";
-import { EXPOSE_LABEL } from "./expose-form";
+import { type ServiceName, isPartOf, ownerOf } from "./owner";
 import type { FormName } from "./policy-forms";
 import type { Spec } from "./spec-fields";
 
@@ -24,10 +24,16 @@ export interface Configured extends Thing {
   status?: { ancestors?: { conditions: { reason?: string }[] }[] };
 }
 
-export interface Edit {
+export interface ObjectEdit {
   resource: Resource;
   /** Has no resourceVersion if the form creates it. */
   object: Configured;
+  /** Further effects of the edit. */
+  notes: string[];
+}
+
+export interface OwnerEdit {
+  service: ServiceName;
   /** Further effects of the edit. */
   notes: string[];
 }
@@ -107,10 +113,16 @@ export function targetsOf(form: FormName, all: Configured[], within?: Thing): Ta
 }
 
 /** Undefined if the target does not exist. */
-export function editOf(form: FormName, target: Target, all: Configured[]): Edit | undefined {
+export function editOf(form: FormName, target: Target, all: Configured[]): ObjectEdit | OwnerEdit | undefined {
   const object = find(target, all);
   if (!object) return undefined;
   const policy = policyOf(target, all, FIELDS[form]);
+  const service = serviceOf(form, target, object, policy);
+  if (service) {
+    const routes = all.filter((one) => ROUTES.includes(one.kind ?? "") && isPartOf(one, service));
+    const isOneOfSeveral = ROUTES.includes(target.kind ?? "") && routes.length > 1;
+    return { service, notes: isOneOfSeveral ? ["This changes all ports of the service."] : [] };
+  }
   if (form === "standby" || (target.kind === "Backend" && !policy?.spec.healthCheck))
     return { resource: resources.backend, object, notes: [] };
   const notes =
@@ -126,6 +138,19 @@ export function editOf(form: FormName, target: Target, all: Configured[]): Edit 
   return { resource, object: newPolicy(resource, object, target, all), notes };
 }
 
+/** The service that a form writes for a target and its policy; undefined if it writes a plain object. */
+function serviceOf(
+  form: FormName,
+  target: Target,
+  object: Configured,
+  policy: Configured | undefined,
+): ServiceName | undefined {
+  if (policy && FIELDS[form].some((field) => policy.spec[field])) return ownerOf(policy);
+  // A service has no settings for one of its listeners, so those go into a plain policy.
+  if (target.sectionName) return policy && ownerOf(policy);
+  return ownerOf(object);
+}
+
 function newPolicy(
   resource: Resource,
   object: Configured,
@@ -133,25 +158,15 @@ function newPolicy(
   all: Configured[],
 ): Configured {
   const group = resourceOf(object)?.group;
-  const manifest = (metadata: object, targetRefs: Target[]) => ({
-    apiVersion: apiVersion(resource),
-    kind: resource.kind,
-    metadata: { ...metadata, namespace },
-    spec: { targetRefs: targetRefs.map((ref) => ({ group, ...ref })) },
-  });
   const isFree = (wanted: string) => !find({ kind: resource.kind, namespace, name: wanted }, all);
-  const serviceOf = ({ metadata }: Thing) => metadata?.labels?.[EXPOSE_LABEL];
-  const service = serviceOf(object);
-  // With the service's name and label, and for all its routes, the policy is a part, and so its settings go into the service.
-  if (service && !sectionName && isFree(service)) {
-    const parts = all.filter(
-      (one) => one.kind === kind && one.metadata?.namespace === namespace && serviceOf(one) === service,
-    );
-    const refs = parts.map(({ metadata }) => ({ kind, name: metadata?.name }));
-    return manifest({ name: service, labels: { [EXPOSE_LABEL]: service } }, refs);
-  }
   const base = sectionName ? `${name}-${sectionName}` : `${name}`;
   let unused = base;
   for (let suffix = 2; !isFree(unused); suffix += 1) unused = `${base}-${suffix}`;
-  return manifest({ name: unused }, [{ kind, name, sectionName }]);
+  const targetRef = { group, kind, name, sectionName };
+  return {
+    apiVersion: apiVersion(resource),
+    kind: resource.kind,
+    metadata: { name: unused, namespace },
+    spec: { targetRefs: [targetRef] },
+  };
 }

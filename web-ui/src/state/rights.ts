@@ -45,16 +45,16 @@ export function useMayRevert(all: Revision[]): (revisions: Revision[]) => boolea
   return (revisions) => revisions.flatMap(needsOf).every(({ verb, resource, namespace }) => resource && allowed.has(String(mayQuery(verb, resource, namespace).queryKey)));
 }
 
-export const askMay = (verb: Verb, { group, plural }: Resource, namespace: string | undefined, signal: AbortSignal, subresource?: string): Promise<boolean> =>
-  isAllowed({ verb, group, resource: plural, subresource, namespace }, { signal });
+export const askMay = (verb: Verb, { group, plural }: Resource, namespace: string | undefined, signal: AbortSignal, subresource?: string, name?: string): Promise<boolean> =>
+  isAllowed({ verb, group, resource: plural, subresource, namespace, name }, { signal });
 
-function mayQuery(verb: Verb, resource: Resource, namespace?: string, subresource?: string) {
+function mayQuery(verb: Verb, resource: Resource, namespace?: string, subresource?: string, name?: string) {
   const place = resource.namespaced ? namespace : undefined;
-  return { queryKey: ["may", verb, resource.group, resource.plural, place ?? "", subresource], staleTime: 60_000, queryFn: ({ signal }: { signal: AbortSignal }) => askMay(verb, resource, place, signal, subresource) };
+  return { queryKey: ["may", verb, resource.group, resource.plural, place ?? "", subresource, name], staleTime: 60_000, queryFn: ({ signal }: { signal: AbortSignal }) => askMay(verb, resource, place, signal, subresource, name) };
 }
 
 /** Whether one may; undefined while it is not known. */
-export const useMay = (verb: Verb, resource: Resource, namespace?: string, subresource?: string): boolean | undefined => useQuery(mayQuery(verb, resource, namespace, subresource)).data;
+export const useMay = (verb: Verb, resource: Resource, namespace?: string, subresource?: string, name?: string): boolean | undefined => useQuery(mayQuery(verb, resource, namespace, subresource, name)).data;
 
 /** Whether the user may create all the objects of a service; undefined while it is not known. */
 export function useMayExpose(namespace = "default"): boolean | undefined {

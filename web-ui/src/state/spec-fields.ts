@@ -18,6 +18,9 @@ export interface Field {
   write: (spec: Spec, text: string, original: Spec) => void;
 }
 
+/** The items of a field that are separated by white space or commas. */
+export const list = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean);
+
 export const get = (spec: Spec | undefined, path: string): unknown =>
   path.split(".").reduce<unknown>((value, name) => (value as Spec | undefined)?.[name], spec);
 
@@ -30,6 +33,20 @@ export function set(spec: Spec, path: string, value: unknown): void {
     set(spec, name, Object.keys(child).length > 0 ? child : undefined);
   } else if (value === undefined) delete spec[name];
   else spec[name] = value;
+}
+
+/** The same field, for a spec that has its settings below `name`. */
+export function below(name: string, field: Field): Field {
+  const inner = (spec: Spec) => (spec[name] ?? {}) as Spec;
+  return {
+    ...field,
+    read: (spec) => field.read(inner(spec)),
+    write(spec, text, original) {
+      const settings = inner(spec);
+      field.write(settings, text, inner(original));
+      set(spec, name, Object.keys(settings).length > 0 ? settings : undefined);
+    },
+  };
 }
 
 /** The fields of one kind. Their defaults and choices come from the table of fields. */

@@ -17,13 +17,13 @@ const MOST = 20;
 export async function tableChanges(changes: Tried[], signal: AbortSignal): Promise<Map<string, TableChange[]>> {
   const found = new Map<string, TableChange[]>();
   const rights = new Map<string, boolean>();
-  for (const { part, becomes } of changes.slice(0, MOST)) {
+  for (const { part, becomes, backend } of changes.slice(0, MOST)) {
     const { key, namespace } = part;
     if (!namespace || !becomes) continue;
     const may = rights.get(namespace) ?? (await askMay("create", resources.poolReview, namespace, signal));
     rights.set(namespace, may);
     if (!may) continue;
-    const body = { apiVersion: "guideway.dev/v1alpha1", kind: "PoolReview", metadata: { name: "apply" }, spec: { withObject: bare(becomes) } };
+    const body = { apiVersion: "guideway.dev/v1alpha1", kind: "PoolReview", metadata: { name: "apply" }, spec: { withObject: bare(backend ?? becomes) } };
     try {
       const answer = await ask<PoolReview>(collection(resources.poolReview, namespace), { method: "POST", body, signal });
       found.set(key, answer.body.status?.pools ?? []);

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { CHECKS, type ExposeForm, emptyForm, exposeCommand, formOf, specOf } from "./expose-form";
+import { CHECKS, type ExposeForm, emptyForm, exposeCommand, formOf, hasAclRules, specOf } from "./expose-form";
 
 const form = (fields: Partial<ExposeForm>): ExposeForm => ({ ...emptyForm("shop"), name: "db", ...fields });
 
@@ -37,13 +37,22 @@ describe("the Expose form", () => {
         affinity: true,
         idleTimeout: "5m",
       },
+      status: { addresses: [], affinity: true },
     });
     expect(specOf(loaded, loaded)).toEqual({});
     const edited: ExposeForm = { ...loaded, ports: "", standby: "b:80", affinity: "", idleTimeout: " " };
-    expect(specOf(edited, loaded)).toEqual({ standby: ["b:80"], affinity: null, idleTimeout: null });
+    expect(specOf(edited, loaded)).toEqual({ standby: ["b:80"], reset: ["affinity"], idleTimeout: null });
     expect(exposeCommand(edited, loaded)).toBe(
       "guideway expose db -n shop --standby b:80 --reset affinity,idle-timeout",
     );
+  });
+
+  it("knows whether the service would have ACL rules", () => {
+    const kept = { metadata: {}, spec: { clientPolicy: { authorization: {} } } };
+    expect(hasAclRules(form({ clientPolicy: "authorization: {}" }))).toBe(true);
+    expect(hasAclRules(form({ clientPolicy: "udp: {}" }))).toBe(false);
+    expect(hasAclRules(form({ clientPolicy: "udp: {}" }), kept)).toBe(true);
+    expect(hasAclRules(form({ clientPolicy: "authorization: null" }), kept)).toBe(false);
   });
 
   it("offers every check of the table of fields", () => {
