@@ -14,7 +14,7 @@ const STAYS_PLAIN: &str = "with-canary";
 
 #[test]
 fn services_of_the_releases_before_the_api_had_them_are_stored() {
-    for version in ["0.2.0", "0.3.0"] {
+    for version in ["0.2.0", "0.3.0", "0.4.0"] {
         let mut expected = BTreeMap::from(services::all().map(|(name, _, spec)| (name.to_owned(), spec)));
         if version == "0.2.0" {
             // That release did not store a forwarding mode that is the default.
