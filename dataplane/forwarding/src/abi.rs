@@ -11,8 +11,6 @@ use bytemuck::{Pod, Zeroable};
 use guideway_plan::flow::FlowKey;
 use guideway_plan::node::Protocol;
 
-use crate::term::PackedTerm;
-
 /// Declares structs without padding, which maps can hold.
 macro_rules! shared {
     ($($(#[$meta:meta])* struct $name:ident { $($(#[$field_meta:meta])* $field:ident: $type:ty,)* })*) => {$(
@@ -50,6 +48,11 @@ pub(crate) type Address = [u8; 16];
 
 /// A port in network byte order.
 pub(crate) type Port = [u8; 2];
+
+/// A term (`term.rs`) as the flow table and the replication stream have it. The program only compares it with zero.
+#[repr(transparent)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Pod, Zeroable)]
+pub(crate) struct PackedTerm(pub(crate) u32);
 
 shared! {
     /// The addresses of a packet.

@@ -1,8 +1,6 @@
 //! The term of a flow, which orders the nodes' claims to it. Pure.
 
-use bytemuck::{Pod, Zeroable};
-
-use crate::abi::Flow;
+use crate::abi::{Flow, PackedTerm};
 
 /// The bit of a [`PackedTerm`] for [`Intent::Close`]. The others count the takeovers.
 const CLOSING: u32 = 1 << 31;
@@ -21,11 +19,6 @@ pub(crate) enum Intent {
     /// It is about to close the flow. Packets do not take such a flow over.
     Close,
 }
-
-/// A [`Term`] as the flow table and the replication stream have it. The program only compares it with zero.
-#[repr(transparent)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Pod, Zeroable)]
-pub(crate) struct PackedTerm(u32);
 
 impl Term {
     /// Of the node that has created the flow.
