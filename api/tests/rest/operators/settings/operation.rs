@@ -40,8 +40,7 @@ pub(super) enum Operation {
     Delete(&'static str),
     /// Creates a role binding, or deletes it if it exists.
     ToggleBinding,
-    /// Applies an export, which has the parts in place of their services if it is an old one.
-    ApplyExport(bool),
+    ApplyExport,
 }
 
 pub(super) fn operations() -> impl Strategy<Value = Operation> {
@@ -63,7 +62,7 @@ pub(super) fn operations() -> impl Strategy<Value = Operation> {
         1 => service().prop_map(Operation::Ban),
         2 => service().prop_map(Operation::Delete),
         2 => Just(Operation::ToggleBinding),
-        1 => any::<bool>().prop_map(Operation::ApplyExport),
+        1 => Just(Operation::ApplyExport),
     ]
 }
 
@@ -80,7 +79,7 @@ impl Operation {
                 let all = [&OF_CLIENTS[..], &OF_BACKENDS, &[Setting::Endpoints, Setting::Bans]].concat();
                 all.into_iter().map(|setting| (service, setting)).collect()
             }
-            Operation::ToggleBinding | Operation::ApplyExport(_) => Vec::new(),
+            Operation::ToggleBinding | Operation::ApplyExport => Vec::new(),
         }
     }
 
@@ -139,18 +138,14 @@ impl Operation {
                 is_done(&client.post(BINDINGS, &binding).await, "already exists")
                     || is_done(&client.delete(&format!("{BINDINGS}/team")).await, "no reason")
             }
-            Operation::ApplyExport(is_old) => apply_export(cluster, is_old).await,
+            Operation::ApplyExport => apply_export(cluster).await,
         }
     }
 }
 
-/// An old export has the parts of the services, and a new one the services.
-async fn apply_export(cluster: &Cluster, is_old: bool) -> bool {
+async fn apply_export(cluster: &Cluster) -> bool {
     let mut objects = cluster.objects();
-    objects.retain(|key, manifest| match is_old {
-        true => key.kind != Kind::ExposedService,
-        false => manifest["metadata"]["labels"].get(parts::LABEL).is_none(),
-    });
+    objects.retain(|_, manifest| manifest["metadata"]["labels"].get(parts::LABEL).is_none());
     objects.retain(|key, _| ![Kind::Drain, Kind::Ban].contains(&key.kind));
     let spec = json!({"objects": Vec::from_iter(objects.into_values()), "replace": true});
     let set = json!({"metadata": {"name": "export"}, "spec": spec});

@@ -32,8 +32,6 @@ enum Way {
     Put,
     KubectlApply,
     ServerSideApply,
-    /// An apply of the parts that change, as the dashboard's dialogs and an old export send it.
-    Parts,
     /// A file with the change, one without it, and a rollback of that.
     Rollback,
 }
@@ -47,8 +45,8 @@ fn changes() -> Vec<Change> {
         "endpoints": [["10.0.0.1"], ["web-1=10.0.0.1:8443", "web-2=10.0.0.2:8443"]],
         "standby": [null, ["10.0.0.9:8443"]],
         "weights": [null, {"10.0.0.1": 3}],
-        "allow": [null, ["any"], ["10.1.0.0/16", "2001:db8::/32"]],
-        "deny": [null, ["10.1.2.0/24"]],
+        "allow": [["any"], ["10.1.0.0/16", "2001:db8::/32"]],
+        "deny": [[], ["10.1.2.0/24"]],
         "check": [null, "http:/healthz", "tls"],
         "proxyProtocol": [null, "V2"],
         "idleTimeout": [null, "90s"],
@@ -82,7 +80,6 @@ fn a_service_depends_only_on_its_final_spec() {
         Way::Put,
         Way::KubectlApply,
         Way::ServerSideApply,
-        Way::Parts,
         Way::Rollback,
     ]);
     let result = runner.run(&vec((ways, select(changes())), 1..24).boxed(), |steps| {
@@ -96,7 +93,9 @@ fn a_service_depends_only_on_its_final_spec() {
 
 async fn play(steps: Vec<(Way, Change)>) {
     let (cluster, reference) = (Cluster::start().await, Cluster::start().await);
-    let mut wanted = json!({"ports": [443], "hostnames": [PROTECTED], "endpoints": ["10.0.0.1"]});
+    // A file may not omit a restriction that is stored, so every file has both lists.
+    let mut wanted =
+        json!({"ports": [443], "hostnames": [PROTECTED], "endpoints": ["10.0.0.1"], "allow": ["any"], "deny": []});
     create(&cluster, &wanted).await;
     for (way, change) in steps {
         let before = wanted.clone();
@@ -151,7 +150,7 @@ async fn write(cluster: &Cluster, way: Way, (field, value): &Change, before: &Va
         Way::File => apply(cluster, json!([file]), Value::Null).await,
         Way::MergePatch => {
             let mut patch = json!({"spec": { *field: value }});
-            // Settings are merged, so one request would keep those that an edit of a part has spelt differently.
+            // Settings are merged, so the patch alone would keep those that the new value lacks.
             if value.is_object() {
                 patch["spec"]["reset"] = json!([field]);
             }
@@ -179,7 +178,6 @@ async fn write(cluster: &Cluster, way: Way, (field, value): &Change, before: &Va
                 .await
                 .expect(200);
         }
-        Way::Parts => write_parts(cluster, &file).await,
         Way::Rollback => {
             apply(cluster, json!([file]), Value::Null).await;
             let revision = cluster.latest_revision();
@@ -188,24 +186,6 @@ async fn write(cluster: &Cluster, way: Way, (field, value): &Change, before: &Va
                 cluster.undo().await;
             }
         }
-    }
-}
-
-/// Writes the parts that a dry run of the file gives.
-async fn write_parts(cluster: &Cluster, file: &Value) {
-    let tried = cluster.client.put(&format!("{}?dryRun=All", path()), file).await;
-    let status = tried.expect(200)["status"].take();
-    let results = status["change"]["objects"].as_array().expect("a list");
-    let result_of = |manifest: &Value| {
-        let found = results.iter().find(|one| one["object"]["kind"] == manifest["kind"]);
-        found.map(|one| one["result"].clone())
-    };
-    let manifests = status["manifests"].as_array().expect("a list").iter();
-    let changed = Vec::from_iter(manifests.filter(|manifest| result_of(manifest) != Some(json!("Unchanged"))));
-    let deleted = results.iter().filter(|one| one["result"] == "Deleted");
-    let deleted = Vec::from_iter(deleted.map(|one| &one["object"]));
-    if !changed.is_empty() || !deleted.is_empty() {
-        apply(cluster, json!(changed), json!(deleted)).await;
     }
 }
 
@@ -267,8 +247,12 @@ fn check_wanted(in_force: &BTreeMap<String, Value>, wanted: &Value) {
         assert_eq!(limit["perClient"] == 1, hostname == PROTECTED, "{hostname}: {settings}");
         assert_eq!(limit["value"] == 7, has("clientPolicy"));
         let acl = &settings["authorization"];
-        assert_eq!(acl["defaultAction"] == "Deny", has("allow"), "{acl}");
-        assert_eq!(acl.to_string().contains("10.1.2.0/24"), has("deny"), "{acl}");
+        assert_eq!(acl["defaultAction"], "Deny", "{acl}");
+        assert_eq!(
+            acl.to_string().contains("10.1.2.0/24"),
+            wanted["deny"] != json!([]),
+            "{acl}"
+        );
         assert_eq!(
             acl.to_string().contains("0.0.0.0/0"),
             wanted["allow"] == json!(["any"]),
