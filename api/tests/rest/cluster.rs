@@ -62,6 +62,18 @@ pub(crate) struct MemoryCluster {
     pub(crate) audits: Mutex<Vec<(NodeId, AuditLog)>>,
     /// Nodes that do not respond to event, probe and audit queries.
     pub(crate) silent: Mutex<Vec<NodeId>>,
+    /// If set, the time in place of the wall clock's.
+    pub(crate) clock: Mutex<Option<UnixMillis>>,
+    /// If set, holds the next request.
+    pub(crate) hold: Mutex<Option<Hold>>,
+}
+
+/// Holds one request before a linearizable read or else before its proposal, so that another can overtake it.
+pub(crate) struct Hold {
+    /// The number of reads that pass first.
+    pub(crate) reads: usize,
+    /// Gets the sender that lets the request continue.
+    pub(crate) reached: oneshot::Sender<oneshot::Sender<()>>,
 }
 
 /// A node's sealing keys.
@@ -95,6 +107,8 @@ impl MemoryCluster {
             user_events: Mutex::new(kept::UserEvents::new("a")),
             audits: Mutex::default(),
             silent: Mutex::default(),
+            clock: Mutex::default(),
+            hold: Mutex::default(),
         };
         cluster.apply(Command::InitCluster {
             cluster: Uid("cluster".to_owned()),
@@ -127,7 +141,7 @@ impl MemoryCluster {
 
     /// Applies a command as if it were committed, and notifies watchers.
     pub(crate) fn apply(&self, command: Command) -> Committed {
-        let time = now();
+        let time = self.clock.lock().expect("lock").unwrap_or_else(now);
         let mut committed = None;
         self.applied.send_modify(|applied| {
             let mut state = State::clone(&applied.state);
@@ -165,6 +179,21 @@ impl MemoryCluster {
         let mut hangs = self.hangs.subscribe();
         hangs.wait_for(|hangs| !hangs).await.expect("the cluster exists");
     }
+
+    async fn pass_hold(&self, is_read: bool) {
+        let hold = match &mut *self.hold.lock().expect("lock") {
+            Some(hold) if is_read && hold.reads > 0 => {
+                hold.reads -= 1;
+                None
+            }
+            hold => hold.take(),
+        };
+        if let Some(hold) = hold {
+            let (resume, resumed) = oneshot::channel();
+            hold.reached.send(resume).expect("the test waits");
+            resumed.await.expect("the test resumes the request");
+        }
+    }
 }
 
 fn now() -> UnixMillis {
@@ -199,9 +228,14 @@ impl Cluster for MemoryCluster {
                 return Err(failure);
             }
             self.released().await;
+            self.pass_hold(false).await;
             Ok(self.apply(command))
         }
         .boxed()
+    }
+
+    fn time(&self) -> UnixMillis {
+        self.clock.lock().expect("lock").unwrap_or_else(|| self.state().time())
     }
 
     fn sealer(&self) -> &dyn Sealer {
@@ -214,6 +248,7 @@ impl Cluster for MemoryCluster {
 
     fn linearizable(&self) -> BoxFuture<'_, Result<Applied, ReadFailure>> {
         async move {
+            self.pass_hold(true).await;
             match self.read_failure.lock().expect("lock").clone() {
                 Some(failure) => Err(failure),
                 None => Ok(self.applied.borrow().clone()),
