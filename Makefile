@@ -63,7 +63,7 @@ soak: ## As root: the long versions of the tests; takes STEPS (scripts/soak.sh)
 chaos: ## As root: inject faults into a real cluster; takes SEED, MINUTES, SCENARIO and more (docs/development/correctness.md)
 	@scripts/chaos.sh
 
-simulate: ## Run the deterministic simulation; takes SEEDS, FIRST and CONTROL (docs/development/correctness.md)
+simulate: ## Run a deterministic simulation; takes SIMULATION, SEEDS, FIRST and more (docs/development/correctness.md)
 	@scripts/simulate.sh
 
 bench: ## List the benchmarks, or run one with ARGS='NAME [ARGUMENT...]'; takes GUIDEWAY_BIN (bench/README.md)
