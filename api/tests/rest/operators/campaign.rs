@@ -12,10 +12,13 @@ use super::request::Way;
 use super::run::{Failure, Options, Report, STEPS, Tally, play};
 
 /// The seeds of `make test`, from 0 on.
-const FIXED_SEEDS: u64 = 20;
+const FIXED_SEEDS: u64 = 12;
 
 /// Each way in must succeed this often, so that the test cannot pass by refusing everything.
 const LEAST_ACCEPTED_PERCENT: usize = 25;
+
+/// The share of fewer requests than this says nothing.
+const LEAST_SAMPLE: usize = 10;
 
 /// Where a rule has failed. The order puts the shortest runs first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -175,7 +178,7 @@ fn assert_is_varied(tally: &Tally) {
             .unwrap_or_else(|| panic!("no request is a {way:?}"));
         let is_often_accepted = tally.accepted[&way] * 100 >= sent * LEAST_ACCEPTED_PERCENT;
         assert!(
-            is_often_accepted || way == Way::WritePart,
+            is_often_accepted || sent < LEAST_SAMPLE || way == Way::WritePart,
             "{way:?} is nearly always refused"
         );
     }

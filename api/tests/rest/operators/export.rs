@@ -1,5 +1,7 @@
 //! The manifests that `guideway export --secrets` prints.
 
+use guideway_resources::Object;
+use guideway_resources::object::FieldValidation;
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
@@ -27,12 +29,20 @@ pub(super) async fn export(cluster: &Cluster, snapshot: &Snapshot) -> Vec<Value>
         objects.extend(cluster.list(collection).await);
     }
     objects.retain(|object| object["kind"] != "Namespace" || object["metadata"]["name"] != "default");
-    objects.extend(
-        snapshot
-            .orphans()
-            .map(|object| object.encode(object.kind().info().version)),
-    );
+    objects.extend(snapshot.orphans().map(in_valid_version));
     objects.into_iter().map(manifest).collect()
+}
+
+/// Some objects are valid only in an older API version, such as a TLSRoute without hostnames.
+fn in_valid_version(object: &Object) -> Value {
+    let info = object.kind().info();
+    for version in std::iter::once(&info.version).chain(info.accepted_versions) {
+        let encoded = object.encode(version);
+        if Object::decode(object.kind(), encoded.clone(), FieldValidation::Ignore).is_ok() {
+            return encoded;
+        }
+    }
+    object.encode(info.version)
 }
 
 /// Leaves out the status, what the server and kubectl maintain, and the default of a subject's `apiGroup`.
