@@ -55,6 +55,7 @@ impl Campaign {
         }
     }
 
+    #[expect(clippy::print_stdout, reason = "the report is the output of the test")]
     pub(super) async fn run(self) {
         let start = Instant::now();
         let all_steps = Vec::from_iter(0..STEPS);
