@@ -194,7 +194,7 @@ const LAYERS: [(&str, &str); 9] = [
     ),
     (
         "model/plan",
-        "values change_log explanation fair digest node floating flow pin lease plan ban diagnosis health session traffic member trace port_probe",
+        "values change_log explanation fair rounding digest node floating flow pin lease plan ban diagnosis health session traffic member trace port_probe",
     ),
     (
         "model/status",
