@@ -63,8 +63,7 @@ pub struct SessionSpec {
 #[serde(rename_all = "camelCase")]
 pub struct SessionStatus {
     /// Identifies the session for its whole life, also after another node has taken it over. The access log has it as `id`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub id: Option<String>,
+    pub id: String,
     /// State of the session. Greeting: waiting for the PROXY protocol header or the ClientHello.
     pub state: SessionPhase,
     /// Bytes received from the client.

@@ -108,7 +108,6 @@ pub struct SessionRow {
     /// Identity within its node.
     pub id: LocalSessionId,
     /// Identity in the cluster.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub uid: SessionUid,
     /// The listener that accepted it.
     pub listener: Arc<ListenerName>,

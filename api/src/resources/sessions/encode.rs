@@ -116,7 +116,7 @@ fn object(state: &State, target: &Target, id: SessionId, row: &SessionRow, mut s
 fn status(row: &SessionRow) -> SessionStatus {
     let (packets, sees_replies) = (has_packets(row), row.forwarding() != ForwardingMode::DirectReturn);
     SessionStatus {
-        id: row.uid.known().map(|uid| uid.to_string()),
+        id: row.uid.to_string(),
         state: row.state.into(),
         bytes_from_client: row.bytes[0],
         bytes_from_endpoint: sees_replies.then_some(row.bytes[1]),
