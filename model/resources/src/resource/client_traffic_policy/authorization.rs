@@ -21,7 +21,7 @@ pub struct Authorization {
     /// Action for an address that matches no rule.
     pub default_action: AuthorizationAction,
     /// Rules by client CIDR. The longest matching prefix wins; at most 100 000 CIDRs in all rules together.
-    #[schemars(length(min = 1, max = 16))]
+    #[schemars(length(max = 16))]
     pub rules: Vec<AuthorizationRule>,
 }
 
