@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use guideway_resources::meta::{Condition, ConditionStatus, ObjectMeta};
+use guideway_resources::meta::{ConditionStatus, ObjectMeta};
 use guideway_resources::resource::{AcmeCertificate, AcmeCertificateStatus, AcmeIssuer};
 use guideway_resources::{Object, ObjectKey};
 use guideway_state::State;
@@ -120,9 +120,7 @@ impl Term {
         if is_registered(state, issuer) || !self.jobs.can_start(&issuer.key()) {
             return;
         }
-        let binding = issuer.spec.external_account_binding.as_ref();
-        let secret = binding.and_then(|binding| state.get(&issuer.secret(&binding.secret_name)));
-        let configuration = configuration([Some(&issuer.metadata), secret.map(Object::meta)]);
+        let configuration = account_configuration(state, issuer);
         if schedule::may_try(issuer.status.backoff.as_ref(), &configuration, self.store.now()) {
             let (key, store, issuer) = (issuer.key(), self.store.clone(), Arc::clone(issuer));
             let work = async move { account::register(&store, &issuer, configuration).await.map(|()| None) };
@@ -140,12 +138,18 @@ impl Term {
         match &issuer {
             Ok(issuer) if schedule::is_due(certificate, issuer, issued.as_deref(), now) => {
                 let configuration = order_configuration(state, certificate, issuer);
+                // The error and the wait belong to the attempt with the earlier configuration.
+                status.backoff.take_if(|backoff| backoff.configuration != configuration);
                 let mut message = "its order waits for others to end";
                 if schedule::may_try(status.backoff.as_ref(), &configuration, now)
                     && self.jobs.can_order(&certificate.key(), &certificate.spec.dns_names)
                 {
                     if self.take_budget(certificate, issuer) {
-                        return self.start_order(certificate, issuer, issued, configuration);
+                        let certificate = AcmeCertificate {
+                            status,
+                            ..AcmeCertificate::clone(certificate)
+                        };
+                        return self.start_order(&certificate, issuer, issued, configuration);
                     }
                     message = "its namespace has had its share of the issuer's orders for three hours";
                 }
@@ -264,9 +268,8 @@ fn usable_issuer(state: &State, certificate: &AcmeCertificate) -> Result<Arc<Acm
         return Ok(Arc::clone(issuer));
     }
     let key = issuer.key();
-    let is_current = |one: &Condition| one.observed_generation == issuer.metadata.generation;
     Err(match &issuer.status.backoff {
-        Some(backoff) if issuer.status.conditions.iter().any(is_current) => {
+        Some(backoff) if backoff.configuration == account_configuration(state, issuer) => {
             let message = format!("{key} is not registered: {}", backoff.last_error);
             Verdict(ConditionStatus::False, "IssuerNotReady", message)
         }
@@ -276,6 +279,13 @@ fn usable_issuer(state: &State, certificate: &AcmeCertificate) -> Result<Arc<Acm
             format!("{key} is being registered"),
         ),
     })
+}
+
+/// The versions of the objects that the registration of an account depends on.
+fn account_configuration(state: &State, issuer: &AcmeIssuer) -> String {
+    let binding = issuer.spec.external_account_binding.as_ref();
+    let secret = binding.and_then(|binding| state.get(&issuer.secret(&binding.secret_name)));
+    configuration([Some(&issuer.metadata), secret.map(Object::meta)])
 }
 
 fn is_registered(state: &State, issuer: &AcmeIssuer) -> bool {
