@@ -27,6 +27,7 @@ mod prune;
 pub(crate) use self::apply::{Apply, Takeover, apply};
 pub(crate) use self::config::Config;
 pub(crate) use self::conflict::Conflict;
+pub(crate) use self::defaults::keep_equivalent_values;
 pub(crate) use self::layout::Layout;
 pub(crate) use self::managers::{Manager, Managers, TooLarge};
 

@@ -38,6 +38,7 @@ mod pools;
 mod reviews;
 mod roles;
 mod secrets;
+mod service_changes;
 mod service_deletion;
 mod session_watches;
 mod sessions;

@@ -23,6 +23,7 @@ mod log_throttle;
 pub(crate) mod refresh;
 pub(crate) mod registration;
 pub(crate) mod renewal;
+mod stale_parts;
 pub(crate) mod time_recovery;
 
 /// Why a member was not promoted or removed.

@@ -45,7 +45,8 @@ test.beforeAll(() => {
     `expose web -n shop --address ${given("ADDRESS")} --port 80 --to web-1=${first} --to web-2=${second} --allow any`,
   );
   guideway(`expose other --address ${given("ADDRESS")} --port 81 --to ${second} --allow any`);
-  configuration = guideway("export -n shop");
+  // A control may add a list of denied clients, which only a file that says so removes.
+  configuration = guideway("export -n shop").replace("  allow:\n", "  deny: []\n  allow:\n");
 });
 
 async function expectNoError(page: Page, where: string): Promise<void> {

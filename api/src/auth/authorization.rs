@@ -6,7 +6,7 @@ mod watch;
 use guideway_oidc::TENANT_GROUP_PREFIX;
 use guideway_resources::resource::OidcProvider;
 use guideway_resources::validation::{Cause, CauseReason};
-use guideway_resources::{Kind, Object};
+use guideway_resources::{Kind, Object, ObjectKey};
 use guideway_state::State;
 use guideway_state::rbac::{self, Attributes, GrantRefusal, ResourceAttributes, authorize};
 
@@ -67,13 +67,74 @@ pub(crate) fn check_in(state: &State, target: &Target, verb: &str, name: &str) -
         name,
     };
     let attributes = Attributes::resource(verb, on);
+    if target.resource.is_service() {
+        let on_service = Attributes::resource(verb, of_service(target, name));
+        let is_allowed = |attributes| authorize(state, &target.caller.user, attributes).allowed;
+        if is_allowed(&on_service) || is_allowed(&attributes) || can_change_service(state, target, verb) {
+            return Ok(());
+        }
+        return Err(forbidden(&target.resource, name, &target.caller, &on_service));
+    }
     if authorize(state, &target.caller.user, &attributes).allowed
         || (writes_drain && can_write_drains(state, target, verb))
-        || can_change_service(state, target, verb)
     {
         return Ok(());
     }
     Err(forbidden(&target.resource, name, &target.caller, &attributes))
+}
+
+fn of_service<'a>(target: &'a Target, name: &'a str) -> ResourceAttributes<'a> {
+    ResourceAttributes {
+        group: target.resource.group,
+        resource: target.resource.plural,
+        subresource: "",
+        namespace: target.namespace.as_deref().unwrap_or_default(),
+        name,
+    }
+}
+
+/// Whether the target is a service, and a rule on `exposedservices` grants one of these verbs on it. That covers all its parts.
+pub(crate) fn is_granted_on_service(state: &State, target: &Target, verbs: &[Verb]) -> bool {
+    let is_granted = |verb: &Verb| {
+        let name = if *verb == Verb::Create { "" } else { target.name() };
+        let attributes = Attributes::resource(verb.as_str(), of_service(target, name));
+        authorize(state, &target.caller.user, &attributes).allowed
+    };
+    target.resource.is_service() && verbs.iter().any(is_granted)
+}
+
+/// Checks the permission on a part that a request to its service needs, if no rule on `exposedservices` grants that request.
+pub(crate) fn check_part(
+    state: &State,
+    (service, verb_on_service): (&Target, Verb),
+    (part, verb): (&ObjectKey, Verb),
+) -> Result<(), Status> {
+    let name = if verb == Verb::Create { "" } else { &part.name };
+    if check_in(state, &service.of(part), verb.as_str(), name).is_ok() {
+        return Ok(());
+    }
+    let resource = &service.resource;
+    let attributes = Attributes::resource(verb_on_service.as_str(), of_service(service, service.name()));
+    let user = &service.caller.user.name;
+    let refusal = match is_granted_on_service(state, service, &[verb_on_service]) {
+        true => format!(
+            "it would take over {part}, and user {user:?} may not {} that",
+            verb.as_str()
+        ),
+        false => format!(
+            "user {user:?} may neither {attributes} nor {} its {}",
+            verb.as_str(),
+            part.kind.info().plural
+        ),
+    };
+    let status = Status::forbidden(format!(
+        "{} {:?} is forbidden: {refusal}",
+        resource.qualified(),
+        service.name()
+    ));
+    Err(status
+        .about(resource.group, resource.plural, service.name())
+        .for_lack_of_role())
 }
 
 /// Whether a caller may change an ExposedService through its Backend. Each part that changes is authorized too.
@@ -85,8 +146,7 @@ fn can_change_service(state: &State, target: &Target, verb: &str) -> bool {
         name: target.name.as_deref().unwrap_or_default(),
         ..ResourceAttributes::default()
     };
-    target.resource.is_service()
-        && [Verb::Patch, Verb::Update].map(Verb::as_str).contains(&verb)
+    [Verb::Patch, Verb::Update].map(Verb::as_str).contains(&verb)
         && authorize(state, &target.caller.user, &Attributes::resource(verb, on)).allowed
 }
 

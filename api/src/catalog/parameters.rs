@@ -1,6 +1,6 @@
 //! The query parameters of each resource and verb. OpenAPI publishes them, and a write with any other is refused.
 
-use guideway_resources::parts;
+use guideway_resources::{Kind, parts};
 
 use super::{Computed, Resource, Source, Verb};
 
@@ -26,6 +26,7 @@ pub(crate) fn of(resource: &Resource, verb: Verb) -> impl Iterator<Item = &'stat
         Source::Computed(Computed::ClosedSession) if selects => &[PERIOD],
         Source::Computed(Computed::TrafficStats) => &[TRAFFIC_STATS],
         Source::Stored(_) if resource.is_service() && verb.writes() => &[CONFIRM_WITHIN, NAME_FLAGS, IGNORE_PROBLEMS],
+        Source::Stored(Kind::Secret | Kind::Namespace) if verb.writes() => &[IGNORE_PROBLEMS],
         Source::Stored(kind) if verb == Verb::List && parts::KINDS.contains(&kind) => &[OMIT_PARTS],
         Source::Computed(Computed::ChangeSet) => &[IGNORE_PROBLEMS],
         Source::Computed(Computed::Server) if !selects => &[WAIT],
@@ -86,7 +87,7 @@ const CONFIRM_WITHIN: &[Parameter] = &[(
 const IGNORE_PROBLEMS: &[Parameter] = &[(
     "ignoreProblems",
     BOOLEAN,
-    "Apply a change to ExposedServices even if it is known to break one, or one of them awaits confirmation.",
+    "Apply a change even if it is known to break an ExposedService, one of them awaits confirmation, or it cannot be rolled back.",
 )];
 
 const OMIT_PARTS: &[Parameter] = &[(

@@ -1,6 +1,6 @@
 //! Parses a JSON or YAML document into a [`Value`], and detects duplicate fields.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
@@ -8,6 +8,12 @@ use serde_json::{Map, Number, Value};
 
 /// Maximum nesting depth, which bounds all later recursion.
 pub(crate) const MAX_DEPTH: usize = 100;
+
+/// Maximum length of a list: twice that of the longest that any object has, the CIDRs of an ACL.
+const MAX_ITEMS: usize = 200_000;
+
+/// Maximum number of values in a document. Each takes far more memory than the two bytes in which it can be written.
+const MAX_VALUES: usize = 1_500_000;
 
 /// Maximum number of duplicate fields reported.
 const MAX_DUPLICATES_NAMED: usize = 20;
@@ -39,9 +45,9 @@ pub(crate) struct Malformed {
 
 /// Reads JSON.
 pub(crate) fn from_json(text: &[u8]) -> Result<Document, Malformed> {
-    let duplicates = RefCell::default();
+    let (duplicates, values) = (RefCell::default(), Cell::default());
     let mut reader = serde_json::Deserializer::from_slice(text);
-    let value = Node::root(&duplicates)
+    let value = Node::root(&duplicates, &values)
         .deserialize(&mut reader)
         .and_then(|value| reader.end().map(|()| value))
         .map_err(|error| {
@@ -75,7 +81,7 @@ pub(crate) fn from_yaml(text: &[u8]) -> Result<Document, Malformed> {
         let line = before.iter().filter(|byte| **byte == b'\n').count() as u64 + 1;
         malformed(line, 0, "not UTF-8".to_owned())
     })?;
-    let duplicates = RefCell::default();
+    let (duplicates, values) = (RefCell::default(), Cell::default());
     let options = serde_saphyr::options! {
         duplicate_keys: serde_saphyr::DuplicateKeyPolicy::PassThrough,
         with_snippet: false,
@@ -83,7 +89,7 @@ pub(crate) fn from_yaml(text: &[u8]) -> Result<Document, Malformed> {
         alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: 100_000 },
     };
     let value = serde_saphyr::with_deserializer_from_str_with_options(text, options, |reader| {
-        Node::root(&duplicates).deserialize(reader)
+        Node::root(&duplicates, &values).deserialize(reader)
     })
     .map_err(|error| {
         let (line, column) = error.location().map_or((0, 0), |at| (at.line(), at.column()));
@@ -118,6 +124,8 @@ fn has_several_documents(text: &str) -> bool {
 #[derive(Clone, Copy)]
 struct Node<'a> {
     duplicates: &'a RefCell<Vec<String>>,
+    /// The number of values in the document so far.
+    values: &'a Cell<usize>,
     position: Position<'a>,
     depth: usize,
 }
@@ -131,9 +139,10 @@ enum Position<'a> {
 }
 
 impl<'a> Node<'a> {
-    fn root(duplicates: &'a RefCell<Vec<String>>) -> Node<'a> {
+    fn root(duplicates: &'a RefCell<Vec<String>>, values: &'a Cell<usize>) -> Node<'a> {
         Node {
             duplicates,
+            values,
             position: Position::Root,
             depth: 0,
         }
@@ -146,8 +155,15 @@ impl<'a> Node<'a> {
         if self.depth >= MAX_DEPTH {
             return Err(E::custom(format_args!("nested more than {MAX_DEPTH} levels deep")));
         }
+        self.values.update(|count| count + 1);
+        if self.values.get() > MAX_VALUES {
+            return Err(E::custom(format_args!(
+                "has more than {MAX_VALUES} values; send fewer objects at a time"
+            )));
+        }
         Ok(Node {
             duplicates: self.duplicates,
+            values: self.values,
             position,
             depth: self.depth + 1,
         })
@@ -221,6 +237,12 @@ impl<'de> Visitor<'de> for Node<'_> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
         let mut values = Vec::new();
         while let Some(value) = items.next_element_seed(self.child(Position::Item(&self.position, values.len()))?)? {
+            if values.len() == MAX_ITEMS {
+                let list = self.position;
+                return Err(A::Error::custom(format_args!(
+                    "{list}: has more than {MAX_ITEMS} items, which no field takes; shorten it"
+                )));
+            }
             values.push(value);
         }
         Ok(Value::Array(values))

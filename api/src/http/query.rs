@@ -117,6 +117,8 @@ pub(crate) struct ServiceOptions {
     pub(crate) orphans: bool,
     /// `ignoreProblems`
     pub(crate) ignores_problems: bool,
+    /// Whether `fieldManager` is one of kubectl's.
+    pub(crate) is_of_kubectl: bool,
 }
 
 /// Parses `confirmWithin` into milliseconds.
@@ -307,6 +309,7 @@ impl Parameters {
             },
             orphans: false,
             ignores_problems: self.flag("ignoreProblems")?,
+            is_of_kubectl: self.get("fieldManager").is_some_and(|name| name.starts_with("kubectl")),
         })
     }
 

@@ -22,6 +22,20 @@ pub(super) fn default_atomic_values(value: &mut Value, layout: &Layout) {
     }
 }
 
+/// Replaces each atomic value of a configuration with the live one, if that is what it is once decoding has filled in its defaults.
+pub(crate) fn keep_equivalent_values(config: &mut Value, (live, defaulted): (&Value, &Value), layout: &Layout) {
+    match (layout, config) {
+        (Layout::Atomic(_), value) if !live.is_null() && live == defaulted => value.clone_from(live),
+        (Layout::Struct(_) | Layout::Map(_), Value::Object(fields)) => {
+            for (name, field) in fields {
+                let layout = layout.child(&PathElement::field(name));
+                keep_equivalent_values(field, (&live[name], &defaulted[name]), layout);
+            }
+        }
+        _ => {}
+    }
+}
+
 /// Fills in defaults at every depth.
 fn fill(value: &mut Value, layout: &Layout) {
     match (layout, value) {

@@ -30,10 +30,14 @@ pub(crate) fn of_parts(state: &State, parts: &[&Object]) -> ServiceStatus {
         problems.extend(gateways.flat_map(|gateway| serving::object_problems(state, &gateway.key())));
     }
     let mut messages = Vec::from_iter(problems.iter().map(|problem| problem.explanation.to_string()));
+    if problems.is_empty() {
+        let unmet = parts.iter().flat_map(|part| State::unmet_settings(part));
+        messages.extend(unmet.map(|condition| condition.message.clone()));
+    }
     messages.dedup();
     let phase = if problems.iter().any(|problem| problem.is_down) {
         ServicePhase::Down
-    } else if !problems.is_empty() {
+    } else if !messages.is_empty() {
         ServicePhase::Degraded
     } else if let Some(step) = routes.iter().find_map(|route| serving::pending_step(state, route)) {
         messages.push(step);

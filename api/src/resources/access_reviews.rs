@@ -99,7 +99,7 @@ fn decision(
     resource: Option<ResourceAction>,
     non_resource: Option<NonResourceAction>,
 ) -> Result<AccessStatus, Cause> {
-    let attributes = match (&resource, &non_resource) {
+    let decision = match (&resource, &non_resource) {
         (Some(action), None) => {
             let mut all = Resource::all();
             let served = all.find(|served| served.group == action.group && served.plural == action.resource);
@@ -114,16 +114,21 @@ fn decision(
                 (Some(served), verb) => (needed, served.authorized_verb(verb)),
                 (None, verb) => (needed, verb),
             };
-            let on = ResourceAttributes {
-                group: needed.map_or(&action.group, |needed| needed.group),
-                resource: needed.map_or(&action.resource, |needed| needed.plural),
-                subresource: &action.subresource,
-                namespace: &action.namespace,
-                name: &action.name,
+            let decide = |resource: Option<Resource>| {
+                let on = ResourceAttributes {
+                    group: resource.map_or(&action.group, |resource| resource.group),
+                    resource: resource.map_or(&action.resource, |resource| resource.plural),
+                    subresource: &action.subresource,
+                    namespace: &action.namespace,
+                    name: &action.name,
+                };
+                authorize(state, user, &Attributes::resource(verb, on))
             };
-            Attributes::resource(verb, on)
+            // A rule may name the service itself, or its parts.
+            let on_service = served.filter(Resource::is_service).map(|service| decide(Some(service)));
+            (on_service.filter(|decision| decision.allowed)).unwrap_or_else(|| decide(needed))
         }
-        (None, Some(action)) => Attributes::path(&action.verb, &action.path),
+        (None, Some(action)) => authorize(state, user, &Attributes::path(&action.verb, &action.path)),
         (Some(_), Some(_)) | (None, None) => {
             return Err(invalid_value(
                 "spec",
@@ -131,7 +136,6 @@ fn decision(
             ));
         }
     };
-    let decision = authorize(state, user, &attributes);
     Ok(AccessStatus {
         allowed: decision.allowed,
         reason: Some(decision.reason).filter(|reason| !reason.is_empty()),

@@ -1,5 +1,6 @@
 //! `ChangeSet` of `guideway.dev/v1alpha1`: applies several objects atomically. Create-only and not stored.
 
+mod replacements;
 mod services;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -170,6 +171,7 @@ pub(super) async fn submit(
             ignores_problems: parameters.service.ignores_problems,
             ..ServiceOptions::default()
         },
+        unchanged: &[],
     };
     for attempt in 0..MAX_ATTEMPTS {
         // Writes have version preconditions, so the first attempt can use the local state. A rejection or a no-op needs a
@@ -193,6 +195,7 @@ pub(super) async fn submit(
             Ok(writes) if !is_local || writes.iter().any(|write| write.result != ApplyResult::Unchanged) => writes,
             Ok(_) | Err(_) => continue,
         };
+        replacements::check(&state, &set.items, &writes)?;
         match apply(server, &state, set, writes, commit).await {
             Err(status) if status.is_conflict() || status.is_already_exists() => {}
             result => return result,
@@ -374,7 +377,11 @@ impl Item {
         let verb = match &self.manifest {
             _ if self.is_authorized => return Ok(()),
             None => Verb::Delete,
-            Some(_) if self.is_service() => Verb::Get,
+            Some(_) if self.is_service() => {
+                let may =
+                    |verb: Verb| authorization::check_verb(server, &self.target, verb.as_str(), self.target.name());
+                return may(Verb::Get).or_else(|_| may(Verb::Patch));
+            }
             Some(_) => Verb::Patch,
         };
         authorization::check_verb(server, &self.target, verb.as_str(), self.target.name())
@@ -405,7 +412,9 @@ impl Item {
     ) -> Result<Write, Status> {
         let key = self.key();
         let before = state.get(&key).filter(|_| !self.is_recreated);
-        before.map_or(Ok(()), |before| check_readable(state, &self.target, before))?;
+        if self.manifest.is_some() || !authorization::is_granted_on_service(state, &self.target, &[Verb::Delete]) {
+            before.map_or(Ok(()), |before| check_readable(state, &self.target, before))?;
+        }
         if let (Some(manifest), Some(before)) = (&self.manifest, before)
             && services::is_stored(manifest, before)
         {
@@ -520,14 +529,15 @@ async fn apply(
 ) -> Result<(ChangeSetStatus, Vec<String>), Status> {
     let is_unchanged = writes.iter().all(|write| write.result == ApplyResult::Unchanged);
     let (mut targets, mut commands, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
-    // The result of each item that is not committed. An unchanged service costs nothing more.
-    let mut skipped = Vec::new();
+    // The result of each item that is not committed. An unchanged service enters the log only with its version.
+    let (mut skipped, mut unchanged) = (Vec::new(), Vec::new());
     for (item, mut write) in set.items.iter().zip(writes) {
         warnings.append(&mut write.warnings);
         match write.command {
             Command::Replace { object, .. }
                 if is_unchanged || (item.is_service() && write.result == ApplyResult::Unchanged) =>
             {
+                unchanged.push((object.key(), object.meta().resource_version));
                 skipped.push(Some(Done {
                     role: Role::Requested,
                     result: ApplyResult::Unchanged,
@@ -541,6 +551,10 @@ async fn apply(
             }
         }
     }
+    let commit = Commit {
+        unchanged: &unchanged,
+        ..commit
+    };
     let mut written = match is_unchanged {
         true => Written::default(),
         false => commit.submit(server, state, &targets, commands).await?,

@@ -109,7 +109,10 @@ fn detail(state: &State, target: &Target, since: Option<u64>, sealer: &dyn Seale
     for covered in history.after(since).take_while(|covered| covered.number <= number) {
         visible.extend(visibility.changes(covered));
     }
-    let later = originals(history.after(number).flat_map(|later| later.changes.iter()));
+    // A service stands for its parts, whose earlier versions the history need not have.
+    visible.retain(|change| change.part_of.is_none());
+    let later = history.after(number).flat_map(|later| later.changes.iter());
+    let later = originals(later.filter(|change| change.before.is_some() || change.action == Action::Created));
     let changes = originals(visible.into_iter()).into_iter().filter_map(|(key, before)| {
         let current = || state.get(key).filter(|object| is_recorded(object));
         let after = later.get(key).copied().unwrap_or_else(current);

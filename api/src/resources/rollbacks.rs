@@ -4,8 +4,8 @@
 //! A rollback consists of ordinary creates, replaces and deletes, which are authorized, audited and committed like
 //! those of a `ChangeSet`.
 
-mod order;
 mod plan;
+mod services;
 
 use std::sync::Arc;
 
@@ -61,6 +61,7 @@ pub(crate) async fn create(
             dry_run: parameters.dry_run,
             purpose: Purpose::Rollback((!keeps_later).then_some(status.to_revision)),
             service: ServiceOptions::default(),
+            unchanged: &[],
         };
         received.warnings = match execute(server, &state, target, steps, (&status, commit)).await {
             Err(status) if status.is_conflict() || status.is_already_exists() => continue,
@@ -126,17 +127,9 @@ async fn execute(
         let command = server.encrypted(command, state)?;
         authorized.push(Step { key, command });
     }
-    let (mut warnings, steps) = {
-        let _guard = server.lock_dry_run(&rollback.caller).await;
-        let state = Arc::clone(state);
-        blocking(move || {
-            (
-                admission_warnings(&state, &authorized),
-                order::admissible(&state, authorized),
-            )
-        })
-        .await?
-    };
+    let state_for_warnings = Arc::clone(state);
+    let (mut warnings, steps) =
+        blocking(move || (admission_warnings(&state_for_warnings, &authorized), authorized)).await?;
     let label = format!("rollback to revision {}", status.to_revision);
     let targets: Vec<Target> = steps.iter().map(|step| rollback.of(&step.key)).collect();
     let items: Vec<(&str, &Target)> = targets.iter().map(|target| (label.as_str(), target)).collect();

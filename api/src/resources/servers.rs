@@ -12,8 +12,8 @@ use axum::http::{Response, StatusCode};
 use guideway_plan::traffic::{Key, RouteName, StatsQuery};
 use guideway_resources::name::Name;
 use guideway_resources::resource::{Drain, DrainPhase};
-use guideway_state::state::ServerEndpoint;
 use guideway_state::State;
+use guideway_state::state::ServerEndpoint;
 use serde_json::Value;
 
 pub(crate) use self::drain::wait_time;

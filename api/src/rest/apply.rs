@@ -162,7 +162,7 @@ impl<'a> Request<'a> {
         }
         let mut warnings = self.warnings.clone();
         let nothing = Value::Object(serde_json::Map::new());
-        let (value, managers) = self.merge(&nothing, Managers::default())?;
+        let (value, managers) = self.merge(&nothing, &self.config, Managers::default(), self.force)?;
         let mut object = self.decode(value, &mut warnings)?;
         set(&mut object, &managers);
         let command = Command::Create {
@@ -183,7 +183,16 @@ impl<'a> Request<'a> {
         let mut warnings = self.warnings.clone();
         let live = before.encode(self.target.version);
         let earlier = Managers::decode(&meta.managed_fields).unwrap_or_default();
-        let (value, managers) = self.merge(&live, earlier.clone())?;
+        let (value, managers) = match self.merge(&live, &self.config, earlier.clone(), self.force) {
+            Ok(merged) => merged,
+            Err(conflict) => {
+                let config = self
+                    .config_with_stored_defaults(before, &live, &earlier)
+                    .ok_or(conflict)?;
+                self.merge(&live, &config, earlier.clone(), self.force)?
+            }
+        };
+        services::check_restrictions_stay(before, &value, |_| false)?;
         let mut object = match self.part {
             Part::Main => decode::decode_update(self.target, before, value, FieldValidation::Ignore, &mut warnings)?,
             Part::Status => {
@@ -219,16 +228,33 @@ impl<'a> Request<'a> {
         }))
     }
 
-    fn merge(&self, live: &Value, managers: Managers) -> Result<(Value, Managers), Status> {
+    /// The configuration with the stored form of each atomic value that it would only get its defaults again. Some of those depend on
+    /// other fields, such as the `apiGroup` of a binding's subject, so only decoding shows them.
+    fn config_with_stored_defaults(&self, before: &Object, live: &Value, managers: &Managers) -> Option<Value> {
+        let (forced, _) = self.merge(live, &self.config, managers.clone(), true).ok()?;
+        let defaulted = before.decode_update(forced, FieldValidation::Ignore).ok()?.object;
+        let mut config = self.config.clone();
+        let defaulted = defaulted.encode(self.target.version);
+        ownership::keep_equivalent_values(&mut config, (live, &defaulted), layout(self.kind));
+        Some(config)
+    }
+
+    fn merge(
+        &self,
+        live: &Value,
+        config: &Value,
+        managers: Managers,
+        force: bool,
+    ) -> Result<(Value, Managers), Status> {
         let apply = Apply {
             manager: Manager::applier(self.manager, self.part),
             api_version: &api_version(self.target.resource.group, self.target.version),
             part: self.part,
-            force: self.force,
+            force,
             takeover: &self.takeover,
             now: now(),
         };
-        let applied = ownership::apply(live, &self.config, managers, layout(self.kind), &apply)
+        let applied = ownership::apply(live, config, managers, layout(self.kind), &apply)
             .map_err(|conflicts| Status::apply_conflict(&conflicts))?;
         let managers = applied.managers.bounded().map_err(too_large)?;
         Ok((applied.object, managers))

@@ -1,20 +1,25 @@
-//! Commits several writes as one command: those of a ChangeSet or a Rollback, or a service with its parts.
+//! Commits every write to stored objects: that of one request, a ChangeSet or a Rollback, with the parts of its services.
 
+mod audit;
 mod check;
+mod order;
 mod plan;
+mod reversible;
 pub(crate) mod rollout;
 pub(crate) mod status;
 mod wildcards;
 
 use std::sync::Arc;
 
-use guideway_resources::{Kind, Object, ObjectKey};
-use guideway_state::history::Safeguards;
+use guideway_resources::{Kind, Object, ObjectKey, level};
+use guideway_state::command::Fault;
+use guideway_state::history::{Author, Safeguards};
 use guideway_state::serving::ChangeEffect;
 use guideway_state::{Command, Outcome, Refusal, State};
 use guideway_wire::change_set::ApplyResult;
 use serde_json::{Value, json};
 
+use self::audit::Planned;
 use self::check::Check;
 use self::plan::Step;
 use crate::context::Server;
@@ -25,10 +30,9 @@ use crate::http::status::Status;
 use crate::request::caller::Caller;
 use crate::request::target::Target;
 use crate::rest::dry_run::DryRun;
-use crate::rest::write::{Planned, authored};
 use crate::rest::{losses, shares};
 
-pub(crate) use self::plan::Role;
+pub(crate) use self::plan::{Role, key_of};
 
 /// Maximum objects that one change applies, and maximum that it deletes. The parts of a service count in its place. Every node applies
 /// them while other writes wait.
@@ -41,6 +45,8 @@ pub(crate) struct Commit<'a> {
     pub(crate) dry_run: bool,
     pub(crate) purpose: Purpose,
     pub(crate) service: ServiceOptions,
+    /// The versions of the objects that the request names and leaves as they are. The commit depends on them too.
+    pub(crate) unchanged: &'a [(ObjectKey, u64)],
 }
 
 #[derive(Clone, Copy)]
@@ -75,9 +81,14 @@ impl Done {
     /// The JSON of an object that is not a Secret. The permission to delete is not one to read, so a deleted one has only its type
     /// and name.
     pub(crate) fn encode(&self, version: &str) -> Value {
-        if self.result != ApplyResult::Deleted {
-            return self.object.encode(version);
+        match self.result {
+            ApplyResult::Deleted => self.reference(version),
+            _ => self.object.encode(version),
         }
+    }
+
+    /// The JSON of the object's type and name.
+    pub(crate) fn reference(&self, version: &str) -> Value {
         let (info, meta) = (self.object.kind().info(), self.object.meta());
         let metadata = json!({"name": meta.name, "namespace": meta.namespace, "uid": meta.uid.0});
         json!({"apiVersion": info.api_version_as(version), "kind": info.name, "metadata": metadata})
@@ -103,9 +114,18 @@ impl Commit<'_> {
         });
         let (requested, planned_on) = (Vec::from_iter(requested), Arc::clone(state));
         let (is_rollback, options) = (matches!(self.purpose, Purpose::Rollback(_)), self.service);
+        // Ordering the writes of a rollback applies them to a copy of the state, as a dry run does.
+        let turn = match is_rollback {
+            true => Some(server.lock_dry_run(self.caller).await),
+            false => None,
+        };
         let plan = blocking(move || plan::complete(&planned_on, requested, is_rollback, options));
         let (steps, mut warnings) = plan.await??;
-        let mut written = if steps.iter().all(|step| step.result == ApplyResult::Unchanged) {
+        drop(turn);
+        // Only a write to a service is sure to be planned on the current state. Another must be committed to check its preconditions.
+        let is_unchanged = |step: &Step| step.result == ApplyResult::Unchanged;
+        let has_service = steps.iter().any(|step| step.key().kind == Kind::ExposedService);
+        let mut written = if has_service && steps.iter().all(is_unchanged) {
             Written {
                 done: results(state, &steps, Vec::new()),
                 ..Written::default()
@@ -130,25 +150,31 @@ impl Commit<'_> {
         let caller = self.caller;
         let check = Check::begin(self, state, steps)?;
         // The line of a service stands for its parts.
-        let audited = steps
-            .iter()
-            .enumerate()
-            .filter(|(_, step)| !matches!(step.role, Role::Part(_)) && step.result != ApplyResult::Unchanged);
+        let is_audited = |step: &Step| {
+            !matches!(step.role, Role::Part(_)) && (step.result != ApplyResult::Unchanged || steps.len() == 1)
+        };
+        let audited = steps.iter().enumerate().filter(|(_, step)| is_audited(step));
         let lines =
             Vec::from_iter(audited.map(|(place, step)| (Planned::of(&step.command, state), &step.target, place)));
-        let command = together(steps);
+        let mut command = together(steps);
+        if let Command::Together(commands) = &mut command
+            && !self.unchanged.is_empty()
+            && state.level() >= level::EXPECTED_VERSIONS
+        {
+            commands.push(Command::Expect(self.unchanged.to_vec()));
+        }
         let _turn = server.queue_write(caller, &command).await;
         let prediction = losses::predict(server, caller, &command).await?;
-        if let Some((before, after)) = &prediction.states {
-            wildcards::check(before, after, steps)?;
-        }
         let mut command = self.authored(command, &prediction.effect);
-        if let Some(check) = check {
-            let expected = match prediction.states {
-                Some(states) => check.judge(states, prediction.effect.clone()).await?,
-                None => Vec::new(),
+        let mut expected = Vec::new();
+        if let Some(states) = prediction.states {
+            expected = self.judge(steps, check.as_ref(), states, &prediction.effect).await?;
+        }
+        if check.is_some() {
+            command = Command::Checked {
+                expected,
+                command: Box::new(command),
             };
-            command = check::guarded(expected, command);
         }
         let mut slot = server.admit_audited(caller).await?;
         slot.begin(
@@ -169,7 +195,9 @@ impl Commit<'_> {
                 caller.set_audited();
             }
             // The caller may retry a conflict, so do not audit it as a failure here.
-            Err(status) if status.is_conflict() || status.is_already_exists() => slot.cancel(),
+            Err(status) if status.is_conflict() || (status.is_already_exists() && !is_one_object(steps)) => {
+                slot.cancel()
+            }
             Err(status) => {
                 slot.write_all(lines.iter().map(|(planned, target, _)| planned.failed(target, status)));
                 caller.set_audited();
@@ -195,12 +223,8 @@ impl Commit<'_> {
         state.check_level(&command).map_err(refused)?;
         let mut simulation = DryRun::begin(state, server.cluster.time());
         let objects = objects_of(simulation.outcome(command), steps)?;
-        let (before, after) = simulation.states();
-        wildcards::check(&before, &after, steps)?;
         let effect = simulation.effect();
-        if let Some(check) = check {
-            check.judge(simulation.states(), effect.clone()).await?;
-        }
+        self.judge(steps, check.as_ref(), simulation.states(), &effect).await?;
         let warnings = simulation.warnings(server, self.caller).await?;
         Ok(Written {
             done: results(planned_on, steps, objects),
@@ -210,23 +234,57 @@ impl Commit<'_> {
         })
     }
 
-    fn authored(self, command: Command, effect: &ChangeEffect) -> Command {
-        match self.purpose {
-            Purpose::Rollback(to) => authored(self.caller, command, to, Safeguards::default()),
-            Purpose::Change { confirm_within_ms } => {
-                let removed = effect.removed.clone();
-                authored(
-                    self.caller,
-                    command,
-                    None,
-                    Safeguards {
-                        confirm_within_ms,
-                        removed,
-                    },
-                )
-            }
+    /// Refuses a change by the predicted states before and after it. Returns the faults that its check accepts.
+    async fn judge(
+        self,
+        steps: &[Step],
+        check: Option<&Check>,
+        (before, after): (Arc<State>, Arc<State>),
+        effect: &ChangeEffect,
+    ) -> Result<Vec<Fault>, Status> {
+        wildcards::check(&before, &after, steps)?;
+        if !self.service.ignores_problems && !matches!(self.purpose, Purpose::Rollback(_)) {
+            reversible::check(&before, &after).await?;
+        }
+        match check {
+            Some(check) => check.clone().judge((before, after), effect.clone()).await,
+            None => Ok(Vec::new()),
         }
     }
+
+    /// A write with its author, so that it is recorded as a revision.
+    fn authored(self, command: Command, effect: &ChangeEffect) -> Command {
+        let author = Author {
+            user: self.caller.user.name.clone(),
+            impersonator: self.caller.impersonator.clone(),
+        };
+        let command = Box::new(command);
+        let rollback_to = match self.purpose {
+            Purpose::Change { confirm_within_ms } if confirm_within_ms.is_some() || !effect.removed.is_empty() => {
+                let safeguards = Safeguards {
+                    confirm_within_ms,
+                    removed: effect.removed.clone(),
+                };
+                return Command::Provisional {
+                    author,
+                    safeguards,
+                    command,
+                };
+            }
+            Purpose::Change { .. } => None,
+            Purpose::Rollback(to) => to,
+        };
+        Command::Authored {
+            author,
+            rollback_to,
+            command,
+        }
+    }
+}
+
+/// Whether the request names one object, which is all that is written.
+fn is_one_object(steps: &[Step]) -> bool {
+    matches!(steps, [only] if only.label.is_empty())
 }
 
 fn proposed(steps: &[Step]) -> impl Iterator<Item = &Step> {
@@ -234,6 +292,9 @@ fn proposed(steps: &[Step]) -> impl Iterator<Item = &Step> {
 }
 
 fn together(steps: &[Step]) -> Command {
+    if is_one_object(steps) {
+        return steps[0].command.clone();
+    }
     Command::Together(proposed(steps).map(|step| step.command.clone()).collect())
 }
 
@@ -242,24 +303,39 @@ fn results(before: &State, steps: &[Step], objects: Vec<Object>) -> Vec<Done> {
     let mut objects = objects.into_iter();
     let done = |step: &Step| {
         let committed = if step.is_proposed { objects.next() } else { None };
-        Done {
+        Some(Done {
             role: step.role.clone(),
             result: step.result,
-            object: committed.unwrap_or_else(|| step.object(before)),
-        }
+            object: committed.or_else(|| step.object(before).cloned())?,
+        })
     };
-    steps.iter().map(done).collect()
+    steps.iter().filter_map(done).collect()
 }
 
 /// The objects in an outcome; a refusal names the item that was refused.
 fn objects_of(outcome: Outcome, steps: &[Step]) -> Result<Vec<Object>, Status> {
     match outcome {
-        Outcome::Together(outcomes) => outcomes.into_iter().map(object_of).collect(),
+        Outcome::Together(outcomes) => {
+            let of_steps = outcomes.into_iter().take(proposed(steps).count());
+            of_steps.map(object_of).collect()
+        }
         Outcome::Refused(Refusal::Together { place, refusal }) => Err(match proposed(steps).nth(place) {
-            Some(step) => refused(in_terms_of_service(*refusal, &step.role)).within(&step.label),
+            Some(step) => refused(in_terms_of_service(as_conflict(*refusal, step), &step.role)).within(&step.label),
             None => refused(*refusal),
         }),
         other => object_of(other).map(|object| vec![object]),
+    }
+}
+
+/// An object that was there when the change was planned has been deleted since, so the caller plans again.
+fn as_conflict(refusal: Refusal, step: &Step) -> Refusal {
+    match refusal {
+        Refusal::NotFound(key) if key == step.key() => Refusal::Conflict {
+            key,
+            expected: None,
+            actual: 0,
+        },
+        other => other,
     }
 }
 

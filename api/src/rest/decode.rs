@@ -129,7 +129,7 @@ pub(crate) fn decode_update(
     let mut decoded = stored
         .decode_update(body, fields)
         .map_err(|causes| undecodable(target, target.name(), causes))?;
-    services::keep_listener_names(&mut decoded.object, stored);
+    services::keep_names(&mut decoded.object, stored);
     warnings.extend(decoded.warnings);
     Ok(decoded.object)
 }

@@ -21,6 +21,7 @@ use crate::rest::commit::{Commit, Purpose, Role};
 use crate::rest::decode::{Preconditions, check_preconditions, parse_version};
 use crate::rest::dry_run::DryRun;
 use crate::rest::list::list_metadata;
+use crate::rest::patch::MAX_ATTEMPTS;
 use crate::rest::write::{submit, write_response};
 use crate::rest::{losses, services};
 
@@ -207,11 +208,11 @@ pub(crate) async fn delete_collection(
     Ok(response)
 }
 
-/// Deletes services, or parts of them, in one change. Returns the objects and the warnings.
+/// Deletes services in one change, or refuses to delete their parts. Returns the objects and the warnings.
 async fn delete_together(
     server: &Server,
     target: &Target,
-    selected: Vec<(ObjectKey, Uid)>,
+    mut selected: Vec<(ObjectKey, Uid)>,
     options: &DeleteOptions,
 ) -> Result<(Vec<Object>, Vec<String>), Status> {
     let commit = Commit {
@@ -221,14 +222,27 @@ async fn delete_together(
             confirm_within_ms: options.service.confirm_within_ms,
         },
         service: options.service,
+        unchanged: &[],
     };
-    let targets = Vec::from_iter(selected.iter().map(|(key, _)| target.of(key)));
-    let items = Vec::from_iter(targets.iter().map(|target| ("", target)));
-    let commands = selected.into_iter().map(|(key, uid)| delete_command(key, uid));
-    let state = server.state(Freshness::Linearizable).await?;
-    let written = commit.submit(server, &state, &items, commands.collect()).await?;
-    let requested = written.done.into_iter().filter(|done| done.role == Role::Requested);
-    Ok((requested.map(|done| done.object).collect(), written.warnings))
+    for _ in 0..MAX_ATTEMPTS {
+        let state = server.state(Freshness::Linearizable).await?;
+        selected.retain(|(key, uid)| state.get(key).is_some_and(|stored| stored.meta().uid == *uid));
+        if selected.is_empty() {
+            return Ok((Vec::new(), Vec::new()));
+        }
+        let targets = Vec::from_iter(selected.iter().map(|(key, _)| target.of(key)));
+        let items = Vec::from_iter(targets.iter().map(|target| ("", target)));
+        let commands = selected.iter().cloned().map(|(key, uid)| delete_command(key, uid));
+        let written = match commit.submit(server, &state, &items, commands.collect()).await {
+            Err(status) if status.is_conflict() || status.code() == StatusCode::NOT_FOUND => continue,
+            result => result?,
+        };
+        let requested = written.done.into_iter().filter(|done| done.role == Role::Requested);
+        return Ok((requested.map(|done| done.object).collect(), written.warnings));
+    }
+    Err(Status::too_many_requests(format!(
+        "some of the services were modified concurrently {MAX_ATTEMPTS} times; nothing was deleted, try again"
+    )))
 }
 
 fn delete_command(key: ObjectKey, uid: Uid) -> Command {

@@ -11,7 +11,7 @@ use crate::catalog::api_version;
 use crate::http::clock::now;
 use crate::http::metrics;
 use crate::http::status::Status;
-use crate::ownership::{self, Apply, Config, Layout, Manager, Managers, Takeover, TooLarge};
+use crate::ownership::{Layout, Manager, Managers, TooLarge};
 use crate::request::target::Target;
 
 static LAYOUTS: LazyLock<BTreeMap<Kind, Layout>> = LazyLock::new(|| {
@@ -54,28 +54,6 @@ pub(crate) fn attribute(
         .updated(earlier, later, layout(object.kind()), (manager, part), now())
         .map_err(too_large)?;
     set(object, &managers);
-    Ok(())
-}
-
-/// Makes one manager the owner of all that a manifest has, as if it had applied that to no object.
-pub(crate) fn set_applied(object: &mut Object, manifest: Value, manager: &str) -> Result<(), Status> {
-    let layout = layout(object.kind());
-    let api_version = manifest["apiVersion"].as_str().unwrap_or_default().to_owned();
-    let config = Config::read(manifest, layout, Part::Main).map_err(|error| Status::internal(error.to_string()))?;
-    let apply = Apply {
-        manager: Manager::applier(manager, Part::Main),
-        api_version: &api_version,
-        part: Part::Main,
-        force: true,
-        takeover: &Takeover::default(),
-        now: now(),
-    };
-    let nothing = Value::Object(Map::new());
-    let applied = ownership::apply(&nothing, &config.value, Managers::default(), layout, &apply);
-    let managers = applied
-        .map_err(|conflicts| Status::apply_conflict(&conflicts))?
-        .managers;
-    set(object, &managers.bounded().map_err(too_large)?);
     Ok(())
 }
 

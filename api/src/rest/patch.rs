@@ -167,6 +167,9 @@ impl Patch {
             }
             _ => self.apply(target, unpatched.clone())?,
         };
+        if let Patch::Json(patch) = self {
+            services::check_restrictions_stay(before, &patched, |pointer| patch.removes(pointer))?;
+        }
         if patched == unpatched {
             return Ok(None);
         }

@@ -1,11 +1,12 @@
 //! How the verbs on stored objects treat an ExposedService.
 //!
 //! It is stored like any other kind. It differs in that its parts are written with it (`commit::plan`), a merge patch may have
-//! directives and creates a service that does not exist, and a request needs the permissions for its parts.
+//! directives and creates a service that does not exist, a restriction must be removed explicitly, and the permissions on its parts
+//! grant a request too.
 
 use std::sync::Arc;
 
-use guideway_expose::{Error, LISTENER_NAMES, Naming};
+use guideway_expose::{Error, LISTENER_NAMES, Naming, QUALIFIED_PARTS, Restriction};
 use guideway_resources::parts::{LABEL, NO_LOOPBACK};
 use guideway_resources::resource::{ExposedService, ExposedServiceSpec};
 use guideway_resources::validation::{Cause, CauseReason};
@@ -46,14 +47,20 @@ pub(crate) fn as_service(object: &Object) -> Option<&Arc<ExposedService>> {
     }
 }
 
-/// Fails with 403 if an object is a service, and the caller may not get one of its parts.
+/// Fails with 403 if an object is a service, and the caller may neither read it by a rule on services nor get all its parts.
 pub(crate) fn check_readable(state: &State, request: &Target, object: &Object) -> Result<(), Status> {
     let Some(service) = as_service(object) else {
         return Ok(());
     };
+    // The response to each of these has the service.
+    let revealing = [Verb::Get, Verb::List, Verb::Watch, Verb::Patch, Verb::Update];
+    let request = request.of(&object.key());
+    if authorization::is_granted_on_service(state, &request, &revealing) {
+        return Ok(());
+    }
     for kind in guideway_expose::part_kinds(&service.spec) {
         let part = ObjectKey { kind, ..object.key() };
-        authorization::check_in(state, &request.of(&part), Verb::Get.as_str(), &part.name)?;
+        authorization::check_part(state, (&request, Verb::Get), (&part, Verb::Get))?;
     }
     Ok(())
 }
@@ -63,6 +70,7 @@ pub(crate) fn check_body(target: &Target, body: &mut Value) -> Result<(), Status
     if !target.resource.is_service() {
         return Ok(());
     }
+    check_sizes(body)?;
     if let Value::Object(fields) = body {
         fields.shift_remove("status");
         if let Some(spec) = fields.get_mut("spec") {
@@ -73,10 +81,64 @@ pub(crate) fn check_body(target: &Target, body: &mut Value) -> Result<(), Status
     guideway_expose::check_restrictions(&body["spec"]).map_err(|error| refusal(name, error))
 }
 
-/// Lets the listeners of a changed service keep their names.
-pub(crate) fn keep_listener_names(changed: &mut Object, stored: &Object) {
+/// Refuses the manifest of a service with a list that is too long.
+pub(crate) fn check_sizes(manifest: &Value) -> Result<(), Status> {
+    guideway_expose::check_sizes(&manifest["spec"])
+        .map_err(|error| refusal(decode::metadata_text(manifest, "name"), error))
+}
+
+/// Refuses the whole manifest of a stored service if it omits a restriction, unless the request removes that by its JSON pointer.
+pub(crate) fn check_restrictions_stay(
+    stored: &Object,
+    manifest: &Value,
+    removes: impl Fn(&str) -> bool,
+) -> Result<(), Status> {
+    let Some(stored) = as_service(stored) else {
+        return Ok(());
+    };
+    let mut omitted = guideway_expose::omitted_restrictions(&stored.spec, &manifest["spec"]);
+    omitted.retain(|restriction| !removes(&format!("/spec{}", restriction.pointer)));
+    refuse_omissions(&stored.metadata.name, &omitted, "the stored service")
+}
+
+/// Fails unless `omitted` is empty. `holder` names the service that has these restrictions.
+pub(crate) fn refuse_omissions(name: &str, omitted: &[Restriction], holder: &str) -> Result<(), Status> {
+    if omitted.is_empty() {
+        return Ok(());
+    }
+    let causes = omitted
+        .iter()
+        .flat_map(|restriction| restriction.omitted(holder).into_causes());
+    Err(Status::invalid(
+        &Resource::stored(Kind::ExposedService),
+        name,
+        causes.collect(),
+    ))
+}
+
+/// Lets the listeners and the parts of a changed service keep their names.
+pub(crate) fn keep_names(changed: &mut Object, stored: &Object) {
     if let (Object::ExposedService(changed), Object::ExposedService(stored)) = (changed, stored) {
-        guideway_expose::keep_listener_names(Arc::make_mut(changed), stored);
+        let changed = Arc::make_mut(changed);
+        guideway_expose::keep_listener_names(changed, stored);
+        guideway_expose::keep_qualified_parts(&mut changed.metadata, &stored.metadata);
+    }
+}
+
+/// Takes the `spec` out of kubectl's copy of its file if the service has another. kubectl sends nothing while its file equals that
+/// copy, so its next apply would keep what another client has added.
+pub(crate) fn outdate_last_applied(service: &mut Arc<ExposedService>) {
+    let copy = service.metadata.annotations.get(LAST_APPLIED);
+    let Some(Value::Object(mut file)) = copy.and_then(|text| serde_json::from_str(text).ok()) else {
+        return;
+    };
+    let Some(mut spec) = file.shift_remove("spec") else {
+        return;
+    };
+    guideway_expose::normalize(&mut spec);
+    if !serde_json::from_value::<ExposedServiceSpec>(spec).is_ok_and(|spec| spec == service.spec) {
+        let annotations = &mut Arc::make_mut(service).metadata.annotations;
+        annotations.insert(LAST_APPLIED.to_owned(), Value::Object(file).to_string());
     }
 }
 
@@ -85,6 +147,7 @@ pub(crate) fn prepare_new(target: &Target, parameters: &WriteParameters, body: &
     if !target.resource.is_service() {
         return Ok(());
     }
+    check_sizes(body)?;
     if let Some(spec) = applied_by_kubectl(parameters, body) {
         body["spec"] = spec;
         return Ok(());
@@ -116,15 +179,16 @@ pub(crate) fn merge(
     patch: &Value,
     parameters: &WriteParameters,
 ) -> Result<Value, Status> {
+    let name = &stored.metadata.name;
+    guideway_expose::check_sizes(&patch["spec"]).map_err(|error| refusal(name, error))?;
     json_patch::merge(&mut document, patch);
     document["spec"] = match applied_by_kubectl(parameters, &document) {
-        Some(spec) => spec,
-        None => patched_spec(
-            &stored.metadata.name,
-            &stored.spec,
-            &patch["spec"],
-            parameters.service.naming,
-        )?,
+        Some(spec) => {
+            let omitted = guideway_expose::omitted_restrictions(&stored.spec, &spec);
+            refuse_omissions(name, &omitted, "the stored service")?;
+            spec
+        }
+        None => patched_spec(name, &stored.spec, &patch["spec"], parameters.service.naming)?,
     };
     Ok(document)
 }
@@ -178,5 +242,5 @@ pub(crate) fn too_many_parts(count: usize) -> Status {
 
 /// Whether the API, or kubectl, writes this annotation of a service.
 pub(crate) fn is_own_annotation(name: &str) -> bool {
-    [LISTENER_NAMES, NO_LOOPBACK, LAST_APPLIED].contains(&name)
+    [LISTENER_NAMES, QUALIFIED_PARTS, NO_LOOPBACK, LAST_APPLIED].contains(&name)
 }

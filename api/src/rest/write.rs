@@ -1,4 +1,4 @@
-//! Create and update, and how every write reaches the cluster.
+//! Create and update, and the commit of a request that writes one object.
 
 mod service;
 
@@ -6,31 +6,29 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::{Response, StatusCode};
-use guideway_resources::meta::{ObjectMeta, Uid};
+use guideway_resources::meta::Uid;
 use guideway_resources::resource::Rebalance;
-use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_resources::{Kind, Object, ObjectKey, parts};
 use guideway_state::command::Part;
-use guideway_state::history::{Author, Safeguards};
-use guideway_state::{Command, State};
+use guideway_state::{Command, Refusal, State};
+use guideway_wire::change_set::ApplyResult;
 use guideway_wire::exposed_service::ServiceStatus;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::audit::{Event, Record};
 use crate::auth::authorization;
 use crate::catalog::Verb;
 use crate::context::Server;
 use crate::http::body::Payload;
-use crate::http::errors::{not_committed, object_of};
+use crate::http::errors::refused;
 use crate::http::query::{Freshness, ServiceOptions, WriteParameters};
 use crate::http::response;
 use crate::http::status::Status;
-use crate::request::caller::Caller;
 use crate::request::target::Target;
+use crate::rest::commit::{self, Commit, Purpose, Role, key_of};
 use crate::rest::decode::{self, Preconditions, metadata_text};
-use crate::rest::dry_run::DryRun;
 use crate::rest::patch::MAX_ATTEMPTS;
-use crate::rest::{losses, managed_fields, services, shares, user_events};
+use crate::rest::{managed_fields, services};
 
 /// Number of random characters appended to `generateName`.
 const SUFFIX_LENGTH: usize = 5;
@@ -115,6 +113,7 @@ pub(crate) async fn update(
         let (body, sent) = (body.clone(), sent.clone());
         let state = state_for_update(server, target, &key, &preconditions).await?;
         let stored = &*server.decrypted(stored(&state, target, &key)?)?;
+        services::check_restrictions_stay(stored, &body, |_| false)?;
         let mut object = match part {
             Part::Status => decode::decode_status(target, stored, body, parameters.fields, &mut warnings)?,
             Part::Main => decode::decode_update(target, stored, body, parameters.fields, &mut warnings)?,
@@ -163,7 +162,7 @@ pub(crate) struct Written {
     pub(crate) object: Object,
     /// Admission warnings and the losses; for a dry run, the whole effect on traffic.
     pub(crate) warnings: Vec<String>,
-    /// The status of an ExposedService, with the result for each of its parts.
+    /// The status of an ExposedService, with the result of the write.
     status: Option<ServiceStatus>,
 }
 
@@ -175,85 +174,105 @@ pub(crate) async fn submit(
     dry_run: bool,
     options: ServiceOptions,
 ) -> Result<Written, Status> {
-    let state = server.state(Freshness::Local).await?;
-    written_object(&command).map_or(Ok(()), |object| authorization::check_grant(&state, target, object))?;
-    authorization::restrict_endpoints(&state, target, &mut command)?;
-    shares::check_rebalances(server, &state, &target.caller, std::slice::from_ref(&command))?;
+    let local = server.state(Freshness::Local).await?;
+    written_object(&command).map_or(Ok(()), |object| authorization::check_grant(&local, target, object))?;
+    authorization::restrict_endpoints(&local, target, &mut command)?;
     // Some faults of a Secret are found only while it is encrypted.
-    let command = server.encrypted(command, &state)?;
-    let mut warnings = written_object(&command).map_or(Vec::new(), |object| state.warnings_for(object, &[]));
-    if service::is_concerned(server, &state, &command).await? {
-        let mut written = Box::pin(service::submit(server, target, command, dry_run, options)).await?;
-        written.warnings.append(&mut warnings);
-        return Ok(written);
-    }
-    if dry_run {
-        return simulate(server, target, command, warnings).await;
-    }
-    let _turn = server.queue_write(&target.caller, &command).await;
-    let prediction = losses::predict(server, &target.caller, &command).await?;
-    warnings.splice(..0, prediction.warnings);
-    let safeguards = Safeguards {
-        confirm_within_ms: None,
-        removed: prediction.effect.removed,
+    let command = server.encrypted(command, &local)?;
+    let mut warnings = written_object(&command).map_or(Vec::new(), |object| local.warnings_for(object, &[]));
+    let commit = Commit {
+        caller: &target.caller,
+        dry_run,
+        purpose: Purpose::Change {
+            confirm_within_ms: options.confirm_within_ms,
+        },
+        service: options,
+        unchanged: &[],
     };
-    let mut slot = server.admit_audited(&target.caller).await?;
-    let planned = Planned::of(&command, &server.cluster.watch().borrow().state);
-    slot.begin(&target.caller, [planned.pending_record(target)]);
-    let command = authored(&target.caller, command, None, safeguards);
-    let committed = server.cluster.propose(command).await;
-    let result = match committed {
-        Ok(committed) => object_of(committed.outcome).map(|object| (object, committed.index)),
-        Err(failure) => Err(not_committed(&failure)),
+    let (state, mut committed) = Box::pin(commit_one(server, target, commit, &command, local)).await?;
+    let mut all_warnings = std::mem::take(&mut committed.warnings);
+    all_warnings.append(&mut warnings);
+    let Some(done) = committed.done.iter().find(|done| done.role == Role::Requested) else {
+        return Err(refused(Refusal::NotFound(key_of(&command))));
     };
-    let record = match &result {
-        Ok((object, index)) => planned.done(server, target, object, *index),
-        Err(status) => planned.failed(target, status),
+    let mut object = match done.result {
+        ApplyResult::Deleted => server.decrypted_or_redacted(done.object.clone()),
+        _ => server.decrypted(&done.object)?.into_owned(),
     };
-    if matches!(&result, Err(status) if status.is_conflict()) {
-        // The caller may retry a conflict, so do not audit it as a failure here.
-        slot.cancel();
-    } else {
-        slot.write(record);
-        target.caller.set_audited();
+    let mut status = None;
+    match &mut object {
+        Object::ExposedService(service) => {
+            status = Some(Box::pin(service::status(server, &state, commit, service, &committed)).await);
+        }
+        Object::Rebalance(rebalance) if dry_run && done.result == ApplyResult::Created => {
+            let _guard = server.lock_dry_run(&target.caller).await;
+            let preview = server.cluster.preview_rebalance(Rebalance::clone(rebalance)).await;
+            Arc::make_mut(rebalance).status = preview;
+        }
+        _ => {}
     }
     Ok(Written {
-        object: match planned.verb {
-            Verb::Delete => server.decrypted_or_redacted(result?.0),
-            _ => server.decrypted(&result?.0)?.into_owned(),
-        },
-        warnings,
-        status: None,
+        object,
+        warnings: all_warnings,
+        status,
     })
 }
 
-async fn simulate(
+/// Plans again for as long as other writes come first. Returns the state on which the commit was planned, and its result.
+async fn commit_one(
     server: &Server,
     target: &Target,
-    command: Command,
-    mut warnings: Vec<String>,
-) -> Result<Written, Status> {
-    target.caller.set_audited();
-    let mut simulation = DryRun::begin(server.state(Freshness::Linearizable).await?, server.cluster.time());
-    let deletes = matches!(command, Command::Delete { .. });
-    let creates = matches!(command, Command::Create { .. });
-    let mut object = simulation.apply(command)?;
-    if creates && let Object::Rebalance(rebalance) = &mut object {
-        let _guard = server.lock_dry_run(&target.caller).await;
-        let status = server.cluster.preview_rebalance(Rebalance::clone(rebalance)).await;
-        Arc::make_mut(rebalance).status = status;
+    commit: Commit<'_>,
+    command: &Command,
+    local: Arc<State>,
+) -> Result<(Arc<State>, commit::Written), Status> {
+    let key = key_of(command);
+    // Other objects follow from a service. And an object that this node does not have yet may be a part.
+    let may_be_part = matches!(command, Command::Delete { .. }) && parts::KINDS.contains(&key.kind);
+    let needs_current = key.kind == Kind::ExposedService || (may_be_part && local.get(&key).is_none());
+    let mut first = (!needs_current).then_some(local);
+    for _ in 0..MAX_ATTEMPTS {
+        let is_current = first.is_none();
+        let state = match first.take() {
+            Some(local) => local,
+            None => server.state(Freshness::Linearizable).await?,
+        };
+        if is_current {
+            check_preconditions(&state, target, command)?;
+        }
+        match commit
+            .submit(server, &state, &[("", target)], vec![command.clone()])
+            .await
+        {
+            Err(status) if status.is_conflict() || (is_current && status.is_already_exists()) => {}
+            result => return Ok((state, result?)),
+        }
     }
-    let object = if deletes {
-        server.decrypted_or_redacted(object)
-    } else {
-        server.decrypted(&object)?.into_owned()
+    Err(Status::too_many_requests(format!(
+        "{key} was modified concurrently {MAX_ATTEMPTS} times; nothing was written, try again"
+    )))
+}
+
+/// Checks the command's own preconditions, which no retry can meet.
+fn check_preconditions(state: &State, target: &Target, command: &Command) -> Result<(), Status> {
+    let key = key_of(command);
+    let (expected, uid) = match command {
+        Command::Replace { expected, uid, .. } | Command::Delete { expected, uid, .. } => (*expected, uid.as_ref()),
+        _ if state.get(&key).is_some() => return Err(refused(Refusal::AlreadyExists(key))),
+        _ => return Ok(()),
     };
-    warnings.extend(simulation.warnings(server, &target.caller).await?);
-    Ok(Written {
-        object,
-        warnings,
-        status: None,
-    })
+    let Some(stored) = state.get(&key) else {
+        return Err(refused(Refusal::NotFound(key)));
+    };
+    let deletes = matches!(command, Command::Delete { .. });
+    if !(deletes && authorization::is_granted_on_service(state, target, &[Verb::Delete])) {
+        services::check_readable(state, target, stored)?;
+    }
+    let actual = stored.meta().resource_version;
+    if expected.is_some_and(|expected| expected != actual) || uid.is_some_and(|uid| *uid != stored.meta().uid) {
+        return Err(refused(Refusal::Conflict { key, expected, actual }));
+    }
+    Ok(())
 }
 
 fn written_object(command: &Command) -> Option<&Object> {
@@ -266,115 +285,6 @@ fn written_object(command: &Command) -> Option<&Object> {
         } => Some(object),
         _ => None,
     }
-}
-
-/// A write with its author, so that it is recorded as a revision.
-pub(crate) fn authored(caller: &Caller, command: Command, rollback_to: Option<u64>, safeguards: Safeguards) -> Command {
-    let author = Author {
-        user: caller.user.name.clone(),
-        impersonator: caller.impersonator.clone(),
-    };
-    let command = Box::new(command);
-    if safeguards.confirm_within_ms.is_some() || !safeguards.removed.is_empty() {
-        Command::Provisional {
-            author,
-            safeguards,
-            command,
-        }
-    } else {
-        Command::Authored {
-            author,
-            rollback_to,
-            command,
-        }
-    }
-}
-
-/// A pending write's details, for the audit log.
-pub(crate) struct Planned {
-    verb: Verb,
-    name: String,
-    /// The object's version before the write, according to this node.
-    before: Option<u64>,
-    /// The previous metadata, if the main part is replaced.
-    replaced: Option<ObjectMeta>,
-}
-
-impl Planned {
-    /// Describes a command. `state` must predate it.
-    pub(crate) fn of(command: &Command, state: &State) -> Planned {
-        let (verb, key, expected) = match command {
-            Command::Create { object, .. } => (Verb::Create, object.key(), None),
-            Command::Delete { key, expected, .. } => (Verb::Delete, key.clone(), *expected),
-            Command::Replace { object, expected, .. } => (Verb::Update, object.key(), *expected),
-            // Other commands have no target object.
-            _ => return Planned::without_object(),
-        };
-        let stored = || Some(state.get(&key)?.meta().resource_version);
-        let before = match verb {
-            Verb::Create => None,
-            _ => expected.or_else(stored),
-        };
-        let is_main = matches!(command, Command::Replace { part: Part::Main, .. });
-        Planned {
-            verb,
-            replaced: state.get(&key).filter(|_| is_main).map(|stored| stored.meta().clone()),
-            name: key.name,
-            before,
-        }
-    }
-
-    /// The audit record without an outcome.
-    pub(crate) fn pending_record(&self, target: &Target) -> Record {
-        self.record(target).versions(self.before, None)
-    }
-
-    /// The audit record for a write committed at `index`. Also records the user-action Event.
-    pub(crate) fn done(&self, server: &Server, target: &Target, object: &Object, index: u64) -> Record {
-        // For a delete, this is the version of the deletion.
-        let after = Some(object.meta().resource_version);
-        if self.before != after
-            && !(self.replaced.as_ref()).is_some_and(|old| is_same_configuration(old, object.meta()))
-        {
-            let state = server.cluster.watch().borrow().state.clone();
-            user_events::record_write(server, &state, &target.caller, (self.verb, object));
-        }
-        let code = match self.verb {
-            Verb::Create => StatusCode::CREATED,
-            _ => StatusCode::OK,
-        };
-        self.record(target).versions(self.before, after).at(index).done(code)
-    }
-
-    /// The audit record for a failure or an unknown outcome.
-    pub(crate) fn failed(&self, target: &Target, status: &Status) -> Record {
-        self.pending_record(target).with_error(status)
-    }
-
-    fn record(&self, target: &Target) -> Record {
-        let record = Record::of(Event::Write, &target.caller).on_target(self.verb, target);
-        record.named(&self.name)
-    }
-
-    fn without_object() -> Planned {
-        Planned {
-            verb: Verb::Update,
-            name: String::new(),
-            before: None,
-            replaced: None,
-        }
-    }
-}
-
-/// Whether a write changed only status, managed fields or the last-applied annotation.
-fn is_same_configuration(old: &ObjectMeta, new: &ObjectMeta) -> bool {
-    fn annotations(meta: &ObjectMeta) -> impl Iterator<Item = (&String, &String)> {
-        let all = meta.annotations.iter();
-        all.filter(|(name, _)| *name != "kubectl.kubernetes.io/last-applied-configuration")
-    }
-    (old.generation, &old.labels, &old.finalizers, &old.owner_references)
-        == (new.generation, &new.labels, &new.finalizers, &new.owner_references)
-        && annotations(old).eq(annotations(new))
 }
 
 /// A stored object, or 404.

@@ -57,10 +57,7 @@ async fn an_update_keeps_what_it_omits_and_a_delete_leaves_nothing() {
     let read = client.get(&path("/db")).await.expect(200);
     assert_eq!(read["spec"], spec);
     let again = patch(&client, "db", read["spec"].clone()).await.expect(200);
-    assert!(
-        results(&again).iter().all(|result| result.ends_with("Unchanged")),
-        "{again}"
-    );
+    assert_eq!(results(&again), ["ExposedService Unchanged"]);
 
     patch(&client, "web", json!({"ports": [90], "endpoints": ["10.0.0.1"]}))
         .await
@@ -77,8 +74,9 @@ async fn an_update_keeps_what_it_omits_and_a_delete_leaves_nothing() {
     );
 
     let deleted = results(&client.delete(&path("/db")).await.expect(200));
-    let kinds = ["BackendTrafficPolicy", "TCPRoute", "TCPRoute", "Gateway", "Backend"];
-    assert_eq!(deleted, kinds.map(|kind| format!("{kind} Deleted")));
+    assert_eq!(deleted, ["ExposedService Deleted"]);
+    let key = guideway_resources::name::Name::new("default", "db").key(guideway_resources::Kind::ExposedService);
+    assert_eq!(server.cluster.state().parts_of(&key).len(), 0);
     client.get(&path("/db")).await.expect(404);
 }
 
@@ -229,7 +227,8 @@ async fn the_acl_is_written_with_the_service_and_stays_until_it_is_reset() {
     let policy = format!("{GROUP}/clienttrafficpolicies/db");
     let new = json!({"ports": [5432], "endpoints": ["10.0.0.1"], "allow": ["10.1.0.0/16", "2001:db8::7"]});
     let created = patch(&client, "db", new.clone()).await.expect(201);
-    assert!(results(&created).contains(&"ClientTrafficPolicy Created".to_owned()));
+    assert_eq!(results(&created), ["ExposedService Created"]);
+    client.get(&policy).await.expect(200);
     let updated = patch(&client, "db", json!({"addEndpoints": ["10.0.0.2"]})).await;
     assert_eq!(updated.expect(200)["spec"]["allow"], new["allow"]);
     let opened = patch(&client, "db", json!({"allow": ["any"]})).await;
@@ -239,8 +238,8 @@ async fn the_acl_is_written_with_the_service_and_stays_until_it_is_reset() {
 
     // A setting that was added to the policy since outlasts the ACL.
     patch(&client, "db", new).await.expect(200);
-    let limit = json!({"spec": {"connection": {"connectionLimit": {"value": 7}}}});
-    client.patch("merge", &policy, &limit).await.expect(200);
+    let limit = json!({"clientPolicy": {"connection": {"connectionLimit": {"value": 7}}}});
+    patch(&client, "db", limit).await.expect(200);
     patch(&client, "db", json!({"allow": null})).await.expect(200);
     let kept = client.get(&policy).await.expect(200);
     assert_eq!(
@@ -275,11 +274,9 @@ async fn an_update_leaves_the_ports_to_srv_records() {
     let client = Client::new(server.address);
     let spec = json!({"ports": [5432], "endpoints": ["10.0.0.1"]});
     patch(&client, "db", spec).await.expect(201);
-    let (backend, srv) = (
-        format!("{GROUP}/backends/db"),
-        json!({"spec": {"endpoints": [{"srv": {"name": "_pg._tcp.db.lan"}}]}}),
-    );
-    client.patch("merge", &backend, &srv).await.expect(200);
+    let backend = format!("{GROUP}/backends/db");
+    let srv = json!({"endpoints": null, "backend": {"endpoints": [{"srv": {"name": "_pg._tcp.db.lan"}}]}});
+    patch(&client, "db", srv).await.expect(200);
 
     patch(&client, "db", json!({"idleTimeout": "5m"})).await.expect(200);
     let endpoints = client.get(&backend).await.expect(200)["spec"]["endpoints"].take();
@@ -371,28 +368,6 @@ async fn a_service_is_versioned_labelled_and_recorded_like_any_object() {
             ["ExposedService"]
         );
     }
-}
-
-#[tokio::test]
-async fn a_part_that_its_service_cannot_say_must_be_orphaned_first() {
-    let server = Server::start().await;
-    let client = Client::new(server.address);
-    patch(&client, "db", json!({"ports": [80], "endpoints": ["10.0.0.1"]}))
-        .await
-        .expect(201);
-    let gateway = format!("{}/db", super::manifests::GATEWAYS);
-    let change = json!({"spec": {"allowedListeners": {"namespaces": {"from": "Same"}}}});
-    for response in [
-        client.patch("merge", &gateway, &change).await,
-        client.delete(&gateway).await,
-    ] {
-        assert!(response.text.contains("--cascade=orphan"), "{}", response.text);
-        response.expect(409);
-    }
-    client.delete(&path("/db?propagationPolicy=Orphan")).await.expect(200);
-    client.get(&path("/db")).await.expect(404);
-    let plain = client.patch("merge", &gateway, &change).await.expect(200);
-    assert_eq!(plain["metadata"].get("ownerReferences"), None);
 }
 
 #[tokio::test]

@@ -82,13 +82,13 @@ async fn the_names_of_an_editor_are_marked_and_stay_so() {
         .expect(200);
     assert_eq!(marked().await, "mine.test");
     let unmark = json!({"metadata": {"annotations": {"guideway.dev/no-loopback": null}}});
-    jane.patch("merge", &own, &unmark).await.expect(200);
+    jane.patch("merge", &service, &unmark).await.expect(200);
     assert_eq!(marked().await, "mine.test");
     (jane
         .patch("merge", &service, &spec(json!({"addEndpoints": ["localhost:6379"]})))
         .await)
         .expect(200);
     assert_eq!(marked().await, "localhost,mine.test");
-    root.patch("merge", &own, &unmark).await.expect(200);
+    root.patch("merge", &service, &unmark).await.expect(200);
     assert_eq!(marked().await, Value::Null);
 }

@@ -57,7 +57,8 @@ pub(crate) fn a_tcp_service_is_exposed_updated_and_deleted(cluster: &Cluster) {
         ["gateway/db", "tcproute/db", "backend/db", "backendtrafficpolicy/db"]
     );
 
-    cli.must(&format!("delete {all}"));
+    cli.fails(6, &format!("delete {all}"), "parts are read-only");
+    cli.must("delete exposedservice db");
     assert_eq!(cli.must(&format!("get {all} -o name")).out, "");
     cluster.wait_traffic(&[0, 1, 2], port, "a closed port", |answer| *answer == Answer::Refused);
 }
@@ -177,7 +178,8 @@ fn a_conflict_changes_nothing() {
     let patched = cluster
         .api(0)
         .send_as("PATCH", path, "application/merge-patch+json", patch.as_bytes());
-    assert_eq!(patched.expect("a response").status, 200);
+    assert_eq!(patched.expect("a response").status, 422);
+    cli.must(&format!("expose db --weight {to}=7"));
 
     for (code, arguments, message) in [
         (6, format!("web --port {port} --to {to}"), "already served by listener"),
@@ -225,7 +227,6 @@ fn a_conflict_changes_nothing() {
     let names = cli.names("gateways,tcproutes,udproutes,backends");
     assert_eq!(names, ["gateway/db", "tcproute/db", "backend/db", "backend/mine"]);
     assert_eq!(cli.json("backend db")["spec"]["endpoints"][0]["weight"], 7);
-    // The write to the Backend has changed the service.
     assert_eq!(
         cli.json("exposedservice db")["spec"]["weights"],
         json!({to.to_string(): 7})

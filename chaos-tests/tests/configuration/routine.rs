@@ -200,7 +200,7 @@ fn help_examples_do_a_weeks_routine() {
     find_the_busiest_client(&shell, web, addresses.client(1));
 
     let exported = export(&shell);
-    shell.run("guideway delete all -l guideway.dev/expose");
+    shell.run("guideway delete exposedservices --all");
     wait::until_equal("the old cluster's port", &Some(Answer::Refused), || {
         traffic::ask(web, client).ok()
     });

@@ -4,6 +4,7 @@ mod architecture;
 mod house;
 mod licenses;
 mod released_data;
+mod released_history;
 mod released_interfaces;
 mod released_logs;
 mod released_services;

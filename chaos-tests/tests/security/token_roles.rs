@@ -44,7 +44,7 @@ fn a_token_has_its_own_role_until_it_is_revoked() {
     cluster.api(0).apply(&manifest::any_endpoint_policy("shop"));
     editor.must(&format!("{expose} -n shop"));
     assert_eq!(viewer.names("gateways -n shop"), ["gateway/db"]);
-    editor.must("delete all -n shop -l guideway.dev/expose=db");
+    editor.must("delete exposedservice db -n shop");
     assert_eq!(admin.must("get gateways -A -o name").out, "");
 
     let tokens = admin.names("apitokens");

@@ -13,6 +13,7 @@ use guideway_state::level_changes::{LevelChange, level_changes};
 use guideway_state::{Command, Outcome, Refusal};
 use serde::{Deserialize, Serialize};
 
+use super::stale_parts;
 use crate::identity::file::Identity;
 use crate::raft::context::{Context, blocking};
 use crate::raft::propose::{ProposeError, Proposer};
@@ -96,6 +97,9 @@ pub enum FinalizeError {
         /// Never empty.
         changes: Vec<LevelChange>,
     },
+    /// The task that lists the changes of behaviour has ended; nothing was changed.
+    #[error("failed to list the changes of behaviour: {0}; nothing was changed")]
+    Preview(String),
     /// The current members could not be read; nothing was changed.
     #[error(transparent)]
     Read(#[from] ReadError),
@@ -113,7 +117,10 @@ pub(crate) async fn finalize(
     let state = read::linearizable(context, context.request_timeout()).await?.state;
     let from = state.level();
     let level = context.config.facts.level.min(level::CURRENT).max(from);
-    let changes = level_changes(&state, level);
+    let judged = Arc::clone(&state);
+    let changes =
+        blocking(move || [level_changes(&judged, level), stale_parts::changes(&judged, level)].concat()).await;
+    let changes = changes.map_err(|error| FinalizeError::Preview(error.to_string()))?;
     let finalized = Finalized {
         from,
         to: level,

@@ -231,6 +231,7 @@ impl WriteClass {
             | Command::Authored { .. }
             | Command::Provisional { .. }
             | Command::Checked { .. }
+            | Command::Expect(_)
             | Command::ResealRevision { .. }
             | Command::ResealLastGood { .. }
             | Command::JoinNode { .. }

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use guideway_resources::Kind;
 use guideway_resources::resource::{
     BackendSpec, BackendTrafficPolicySpec, ClientTrafficPolicySpec, Gateway, PolicyTarget,
 };
-use guideway_resources::{Kind, parts};
 use serde_json::{Value, json};
 
 use crate::Format;
@@ -65,22 +65,17 @@ impl Wildcard<'_> {
 /// The objects of all valid pools and services. Services share Backends and certificates, which each of them has.
 pub(crate) fn render<'a>(report: &Report<'_>, config: &'a Config, wildcard: Wildcard<'_>) -> Vec<Rendered<'a>> {
     let mut rendered = Vec::new();
-    let mut add =
-        |service: Option<&'a Service>, format: Format, line: usize, title: &str, mut manifests: Vec<Manifest>| {
-            let is_part = |manifest: &&mut Manifest| parts::KINDS.contains(&manifest.kind);
-            for manifest in manifests.iter_mut().filter(is_part) {
-                (manifest.metadata.labels).insert(parts::IMPORT_LABEL.to_owned(), format.command().to_owned());
-            }
-            let validated = manifests.iter().map(|manifest| manifest.validated(report, line));
-            match validated.collect::<Result<Vec<Value>, Problem>>() {
-                Ok(objects) => rendered.push(Rendered {
-                    service,
-                    format,
-                    objects,
-                }),
-                Err(problem) => report.leave_out(title, &problem),
-            }
-        };
+    let mut add = |service: Option<&'a Service>, format: Format, line: usize, title: &str, manifests: Vec<Manifest>| {
+        let validated = manifests.iter().map(|manifest| manifest.validated(report, line));
+        match validated.collect::<Result<Vec<Value>, Problem>>() {
+            Ok(objects) => rendered.push(Rendered {
+                service,
+                format,
+                objects,
+            }),
+            Err(problem) => report.leave_out(title, &problem),
+        }
+    };
     for pool in &config.pools {
         let manifest = Manifest::with_spec(Kind::IpAddressPool, &pool.name, json!(pool.spec));
         add(None, pool.format, pool.line, &pool.title, vec![manifest]);

@@ -2,9 +2,12 @@
 
 use std::sync::LazyLock;
 
-use guideway_resources::resource::{ActiveHealthCheckType, HealthCheck};
+use guideway_resources::resource::{
+    ActiveHealthCheck, ActiveHealthCheckType, DnsActiveHealthCheck, GrpcActiveHealthCheck, HealthCheck,
+    HttpActiveHealthCheck, PassiveHealthCheck, TlsActiveHealthCheck,
+};
 use guideway_resources::{Kind, fields};
-use serde_json::{Value, json};
+use serde_json::json;
 
 /// The values of `healthCheck.active.type` that need no settings. UDP needs a request to send.
 static PLAIN: LazyLock<Vec<String>> = LazyLock::new(|| {
@@ -17,7 +20,7 @@ static PLAIN: LazyLock<Vec<String>> = LazyLock::new(|| {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Check {
     /// An active check of this type, with its defaults.
-    Plain(&'static str),
+    Plain(ActiveHealthCheckType),
     Tls,
     HttpPath(String),
     /// HTTP over TLS to this path, without certificate verification.
@@ -50,7 +53,8 @@ pub(crate) fn parse(text: &str) -> Result<Check, String> {
         (name, None) => PLAIN
             .iter()
             .find(|known| known.eq_ignore_ascii_case(name))
-            .map(|known| Check::Plain(known)),
+            .and_then(|known| serde_json::from_value(json!(known)).ok())
+            .map(Check::Plain),
     };
     let types = || PLAIN.join(", ").to_lowercase();
     check.ok_or_else(|| {
@@ -86,29 +90,29 @@ impl Check {
     pub(crate) fn advice(&self, needs_login: bool) -> &'static [&'static str] {
         const PGBOUNCER: &str = "PgBouncer logs every probe. To stop that, set in pgbouncer.ini: log_connections = 0, log_disconnections = 0";
         match self {
-            Check::Plain("PostgreSQL") if needs_login => &[PGBOUNCER],
-            Check::Plain("PostgreSQL") => &[
+            Check::Plain(ActiveHealthCheckType::PostgreSQL) if needs_login => &[PGBOUNCER],
+            Check::Plain(ActiveHealthCheckType::PostgreSQL) => &[
                 "The check begins a login as `guideway`, which is not logged if pg_hba.conf asks the nodes for a password.",
                 "If it trusts them, run on the server: CREATE ROLE guideway LOGIN;",
                 PGBOUNCER,
             ],
-            Check::Plain("MySQL") if needs_login => {
+            Check::Plain(ActiveHealthCheckType::MySQL) if needs_login => {
                 &["A replica must have read_only = ON, or the check takes it for a primary."]
             }
-            Check::Plain("MySQL") => &[
+            Check::Plain(ActiveHealthCheckType::MySQL) => &[
                 "The check logs in as `guideway`. To keep that out of the server's log, run there: CREATE USER guideway@'%';",
                 "With require_secure_transport, run on MariaDB instead: SET GLOBAL log_warnings = 1;",
             ],
-            Check::Plain("Redis") if needs_login => {
+            Check::Plain(ActiveHealthCheckType::Redis) if needs_login => {
                 &["The check's user must be allowed to run PING: ACL SETUSER USER +ping"]
             }
-            Check::Plain("Redis") => &[
+            Check::Plain(ActiveHealthCheckType::Redis) => &[
                 "A server that asks for a password passes the check even while it loads its data. Give the check a login with --check-secret.",
             ],
-            Check::Plain("MQTT") => {
+            Check::Plain(ActiveHealthCheckType::MQTT) => {
                 &["Mosquitto logs every probe. To stop that, add to mosquitto.conf: connection_messages false"]
             }
-            Check::Plain("NTP") => &[
+            Check::Plain(ActiveHealthCheckType::NTP) => &[
                 "Each node probes every two seconds. Exempt the nodes from rate limits: `limited` in ntpd, `ratelimit` in chrony.",
             ],
             _ => &[],
@@ -116,24 +120,50 @@ impl Check {
     }
 
     /// `healthCheck` of a Backend. A TLS or HTTPS check sends the first of `hostnames` that is no wildcard.
-    pub(crate) fn manifest(&self, hostnames: &[String]) -> Option<Value> {
-        let hostname = hostnames.iter().find(|name| !name.starts_with('*'));
-        let active = match self {
-            Check::Off => return None,
-            Check::Passive => return Some(json!({ "passive": {} })),
-            Check::Plain(name) => json!({ "type": name }),
-            Check::HttpPath(path) => json!({ "type": "HTTP", "http": { "path": path } }),
-            Check::DnsZone(zone) => json!({ "type": "DNS", "dns": { "name": zone } }),
-            Check::Https(path) => {
-                let tls = hostname.map_or_else(|| json!({}), |hostname| json!({ "hostname": hostname }));
-                json!({ "type": "HTTP", "http": { "path": path }, "tls": tls })
-            }
-            Check::GrpcService(service) => json!({ "type": "GRPC", "grpc": { "service": service } }),
-            Check::Tls => match hostname {
-                Some(hostname) => json!({ "type": "TLS", "tls": { "hostname": hostname } }),
-                None => json!({ "type": "TLS" }),
-            },
+    pub(crate) fn health_check(&self, hostnames: &[String]) -> Option<HealthCheck> {
+        let passive = (*self == Check::Passive).then(PassiveHealthCheck::default);
+        (*self != Check::Off).then(|| HealthCheck {
+            active: self.probe(hostnames),
+            passive,
+            ..HealthCheck::default()
+        })
+    }
+
+    fn probe(&self, hostnames: &[String]) -> Option<ActiveHealthCheck> {
+        let tls = TlsActiveHealthCheck {
+            hostname: hostnames.iter().find(|name| !name.starts_with('*')).cloned(),
+            ..TlsActiveHealthCheck::default()
         };
-        Some(json!({ "active": active }))
+        let mut probe = ActiveHealthCheck::default();
+        match self {
+            Check::Off | Check::Passive => return None,
+            Check::Plain(check_type) => probe.check_type = *check_type,
+            Check::HttpPath(path) | Check::Https(path) => {
+                probe.check_type = ActiveHealthCheckType::HTTP;
+                probe.http = Some(HttpActiveHealthCheck {
+                    path: Some(path.clone()),
+                    ..HttpActiveHealthCheck::default()
+                });
+                probe.tls = matches!(self, Check::Https(_)).then_some(tls);
+            }
+            Check::DnsZone(zone) => {
+                probe.check_type = ActiveHealthCheckType::DNS;
+                probe.dns = Some(DnsActiveHealthCheck {
+                    name: Some(zone.clone()),
+                });
+            }
+            Check::GrpcService(service) => {
+                probe.check_type = ActiveHealthCheckType::GRPC;
+                probe.grpc = Some(GrpcActiveHealthCheck {
+                    service: Some(service.clone()),
+                    authority: None,
+                });
+            }
+            Check::Tls => {
+                probe.check_type = ActiveHealthCheckType::TLS;
+                probe.tls = tls.hostname.is_some().then_some(tls);
+            }
+        }
+        Some(probe)
     }
 }

@@ -56,8 +56,7 @@ pub fn collapse(base: &ExposedService, parts: &[&Object]) -> Result<ExposedServi
     let Ok(earlier) = expand(base, Naming::Fields) else {
         return Ok(service);
     };
-    let earlier = Vec::from_iter(earlier.parts.iter().map(|part| &part.object));
-    if let Ok(before) = shortest(base, &earlier) {
+    if let Ok(before) = shortest(base, &Vec::from_iter(&earlier.parts)) {
         let respelt = ExposedService {
             metadata: service.metadata.clone(),
             spec: with_changes(&base.spec, &before.spec, &service.spec),
@@ -98,25 +97,30 @@ pub fn mismatch(service: &ExposedService, parts: &[&Object]) -> Option<Mismatch>
         Err(error) => return Some(Mismatch::Invalid(error.to_string())),
     };
     for part in &wanted {
-        let key = part.object.key();
+        let key = part.key();
         match parts.iter().find(|found| found.key() == key) {
-            None if has_no_settings(&part.object) => {}
+            None if has_no_settings(part) => {}
             None => return Some(Mismatch::Missing(key)),
-            Some(found) if is_same_part(found, &part.object) => {}
+            Some(found) if is_same_part(found, part) => {}
             Some(found) => {
-                let [found, wanted] = [*found, &part.object].map(|one| normalized(one).encode("")["spec"].take());
-                let field = first_difference(&found, &wanted, "spec");
+                let field = different_field(found, part);
                 return Some(Mismatch::Different { part: key, field });
             }
         }
     }
-    let is_wanted = |found: &Object| wanted.iter().any(|part| part.object.key() == found.key());
+    let is_wanted = |found: &Object| wanted.iter().any(|part| part.key() == found.key());
     let surplus = parts.iter().find(|found| !is_wanted(found) && !has_no_settings(found));
     surplus.map(|found| Mismatch::Surplus(found.key()))
 }
 
+/// The path of the first setting in which two versions of a part differ.
+pub(crate) fn different_field(one: &Object, other: &Object) -> String {
+    let [one, other] = [one, other].map(|part| normalized(part).encode("")["spec"].take());
+    first_difference(&one, &other, "spec")
+}
+
 /// Whether two versions of a part configure the same.
-fn is_same_part(one: &Object, other: &Object) -> bool {
+pub(crate) fn is_same_part(one: &Object, other: &Object) -> bool {
     spec_equal(one, other) || spec_equal(&normalized(one), &normalized(other))
 }
 

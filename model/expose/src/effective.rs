@@ -108,7 +108,7 @@ mod tests {
         let manifest = json!({"metadata": {"namespace": "shop", "name": "db"}, "spec": spec});
         let service: ExposedService = serde_json::from_value(manifest).expect("a service");
         let expansion = expand(&service, Naming::Fields).expect("its parts");
-        effective(&Vec::from_iter(expansion.parts.iter().map(|part| &part.object)))
+        effective(&Vec::from_iter(&expansion.parts))
     }
 
     fn entry(address: &str, server: Option<&str>, weight: u32, is_standby: bool) -> EffectiveEndpoint {

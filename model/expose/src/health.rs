@@ -27,7 +27,7 @@ pub(crate) fn default_check(is_udp: bool, forwarding: Option<Forwarding>) -> Che
         // The node sees neither replies nor ICMP errors.
         Some(Forwarding::DirectReturn) if is_udp => Check::Off,
         _ if is_udp => Check::Passive,
-        _ => Check::Plain("TCP"),
+        _ => Check::Plain(ActiveHealthCheckType::TCP),
     }
 }
 
@@ -59,11 +59,11 @@ impl Service<'_> {
             false => &self.hostnames,
         };
         let probe = match &self.check {
-            Some(check) => check.manifest(hostnames),
+            Some(check) => check.health_check(hostnames),
             None if is_set("/active/type") => None,
-            None => default_check(self.is_udp(), self.spec.forwarding).manifest(hostnames),
+            None => default_check(self.is_udp(), self.spec.forwarding).health_check(hostnames),
         };
-        let mut health = probe.unwrap_or_default();
+        let mut health = json!(probe);
         if let Some(interval) = &self.check_interval
             && (health["active"].is_object() || is_set("/active"))
         {

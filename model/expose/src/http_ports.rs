@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::manifest::Protocol;
 use crate::patch::PROBE_FIELDS;
+use crate::protocol::Protocol;
 use crate::service::Service;
 use crate::{Error, invalid};
 

@@ -1,7 +1,7 @@
 //! An ExposedService and its parts: a Backend, a Gateway, routes, policies and a certificate.
 //!
-//! It is pure. [`expand`] gives the parts of a service, and [`collapse`] the service that has exactly some parts. Neither depends on who
-//! wrote an object, or how. [`patch`] applies the partial update that `guideway expose` sends.
+//! It is pure. [`expand`] gives the parts of a service, and [`collapse`] the service that has exactly some parts, for the importers and
+//! for the data of old releases. [`patch`] applies the partial update that `guideway expose` sends.
 #![forbid(unsafe_code)]
 
 mod addresses;
@@ -13,11 +13,13 @@ mod expand;
 mod health;
 mod http_ports;
 mod listeners;
-mod manifest;
 mod naming;
 mod origin;
+mod part_names;
 mod patch;
 mod ports;
+mod protocol;
+mod restrictions;
 mod service;
 mod settings;
 mod written;
@@ -28,17 +30,16 @@ pub use self::addresses::addresses;
 pub use self::collapse::{Mismatch, collapse, collapse_unstored, has_no_settings, mismatch};
 pub use self::effective::{Effective, EffectiveEndpoint, effective};
 pub use self::endpoints::removed_endpoints;
-pub use self::expand::{Expansion, Part, expand, part_kinds};
+pub use self::expand::{Expansion, expand, manifest, part_kinds};
 pub use self::listeners::{LISTENER_NAMES, keep_listener_names};
 pub use self::naming::Naming;
-pub use self::origin::{cause_in_service, warning_in_service};
+pub use self::origin::{cause_in_service, field_in_service, warning_in_service};
+pub use self::part_names::{QUALIFIED_PARTS, keep_qualified_parts, qualify_part};
 pub use self::patch::{Directives, Setting, patch};
 pub use self::ports::{admit, advice};
+pub use self::restrictions::{Restriction, omitted_restrictions};
 pub use self::service::dns_label;
-pub use self::written::{check_restrictions, fewest_parts, normalize};
-
-/// The field manager of the parts.
-pub const MANAGER: &str = "guideway-expose";
+pub use self::written::{check_restrictions, check_sizes, fewest_parts, normalize};
 
 /// `spec.forwarding.mode` of a BackendTrafficPolicy.
 pub type Forwarding = guideway_resources::resource::ForwardingMode;

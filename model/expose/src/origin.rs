@@ -1,9 +1,11 @@
 //! Translates a message about a field of a part into one about the field of the service that it comes from.
 
-use guideway_resources::Kind;
 use guideway_resources::resource::ExposedServiceSpec;
 use guideway_resources::validation::Cause;
+use guideway_resources::{Kind, Object};
 
+use crate::collapse::{different_field, is_same_part};
+use crate::restrictions::has_authorization;
 use crate::settings;
 
 /// A validation error of a part, with the path of the service's field.
@@ -22,6 +24,24 @@ pub fn warning_in_service(spec: &ExposedServiceSpec, part: Kind, warning: &str) 
     }
 }
 
+/// The path of the service's field that stands for a write to one of its parts. `versions` has the part before and after the write, or
+/// only one of them if the write creates or deletes it.
+pub fn field_in_service(spec: &ExposedServiceSpec, versions: &[&Object]) -> String {
+    let field = match versions {
+        [before, after] if is_same_part(before, after) => return "metadata".to_owned(),
+        [before, after] => return path_in_service(spec, before.kind(), &different_field(before, after)),
+        [Object::ClientTrafficPolicy(_)] if !spec.allow.is_empty() => "allow",
+        [Object::ClientTrafficPolicy(_)] if !spec.deny.is_empty() => "deny",
+        [Object::ClientTrafficPolicy(_)] => "clientPolicy",
+        [Object::BackendTrafficPolicy(_)] => "backendPolicy",
+        [Object::BackendTlsPolicy(_)] => "backendTLS",
+        [Object::AcmeCertificate(_)] => "acme",
+        [Object::Backend(_)] => "endpoints",
+        _ => "ports",
+    };
+    format!("spec.{field}")
+}
+
 fn path_in_service(spec: &ExposedServiceSpec, part: Kind, path: &str) -> String {
     let Some(path) = path.strip_prefix("spec.") else {
         return path.to_owned();
@@ -37,6 +57,9 @@ fn path_in_service(spec: &ExposedServiceSpec, part: Kind, path: &str) -> String 
         Kind::Backend => of_backend(spec, path),
         Kind::BackendTrafficPolicy => of_backend_policy(spec, path),
         Kind::BackendTlsPolicy => format!("backendTLS.{path}"),
+        Kind::ClientTrafficPolicy if path.starts_with("authorization") && has_authorization(spec) => {
+            format!("clientPolicy.{path}")
+        }
         Kind::ClientTrafficPolicy if path.starts_with("authorization") && !spec.deny.is_empty() => "deny".to_owned(),
         Kind::ClientTrafficPolicy if path.starts_with("authorization") && !spec.allow.is_empty() => "allow".to_owned(),
         Kind::ClientTrafficPolicy => of_policy(&settings::CLIENT, path),

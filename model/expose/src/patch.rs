@@ -1,6 +1,7 @@
 //! A partial update of a service: a JSON merge patch (RFC 7386) that may also have [`Directives`].
 //!
-//! A stored field that the patch omits stays, unless it only made sense beside one that the patch changes.
+//! A stored field that the patch omits stays, unless it only refines one that the patch changes, as `issuer` does `acme`. A field never
+//! replaces its alternative, such as `certificate` for `acme`: the patch must remove that too, or is refused.
 
 mod servers;
 
@@ -10,7 +11,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use crate::{Error, Naming, check, health, invalid, normalize, settings};
+use crate::service::second_acl;
+use crate::{Error, Naming, check, health, invalid, normalize, restrictions, settings};
 
 /// The fields of `healthCheck.active` that belong to one type of probe.
 pub(crate) const PROBE_FIELDS: [&str; 9] = ["type", "http", "tcp", "udp", "tls", "dns", "grpc", "role", "secretRef"];
@@ -98,6 +100,7 @@ pub fn patch(name: &str, stored: &ExposedServiceSpec, patch: &Value, naming: Nam
     update.remove_superseded();
     merge(&mut update.result, &update.given);
     update.check_transport(name)?;
+    update.check_one_acl(naming)?;
     update.remove_unusable_check_options();
     update.turn_off_implied_affinity();
     update.change_servers(&directives, naming)?;
@@ -141,32 +144,22 @@ impl Update<'_> {
         !self.sets(field) && (self.given.contains_key(field) || self.reset.iter().any(|name| name == field))
     }
 
-    /// Removes the stored fields that the patch replaces with others, or that are invalid without one that it clears.
+    /// Removes the stored fields that only repeat a default, or refine a field that the patch clears.
     fn remove_superseded(&mut self) {
         let stored = self.stored;
         let protocol = stored.protocol.as_deref();
         let has_other_affinity =
             settings::get(&stored.backend_policy, "affinity.type").is_some_and(|kind| kind != "ClientIP");
-        let rules: [(bool, &[&str]); 11] = [
+        let rules: [(bool, &[&str]); 7] = [
             (self.sets("hostnames") && protocol == Some("TCP"), &["protocol"]),
             (self.clears("hostnames") && protocol == Some("TLS"), &["protocol"]),
-            (self.sets("certificate") || self.clears("acme"), &["acme", "issuer"]),
+            (self.clears("acme"), &["issuer"]),
             (self.clears("hostnames"), &["httpPorts"]),
-            (self.sets("acme"), &["certificate"]),
-            (
-                self.sets("allow") || self.clears("allow"),
-                &["clientPolicy.authorization"],
-            ),
-            (self.sets("clientPolicy.authorization"), &["allow"]),
             (self.clears("proxyProtocol"), &["backendPolicy.proxyProtocol"]),
             (self.clears("singleWriter"), &["backend.singleWriter"]),
             (
                 self.clears("affinity") && !has_other_affinity,
                 &["affinityGroup", "backendPolicy.affinity"],
-            ),
-            (
-                self.sets("affinityGroup") && stored.affinity == Some(false),
-                &["affinity"],
             ),
         ];
         for (_, paths) in rules.into_iter().filter(|(applies, _)| *applies) {
@@ -197,6 +190,15 @@ impl Update<'_> {
         }
     }
 
+    /// `allow: [any]` is valid beside an `authorization`, but would not do what its author expects.
+    fn check_one_acl(&self, naming: Naming) -> Result<(), Error> {
+        let authorization = settings::get(&self.result, "clientPolicy.authorization");
+        if self.sets("allow") && authorization.is_some_and(restrictions::is_restrictive) {
+            return Err(second_acl("allow", naming));
+        }
+        Ok(())
+    }
+
     fn is_udp(&self) -> bool {
         self.result.get("protocol").is_some_and(|protocol| protocol == "UDP")
     }
@@ -225,7 +227,7 @@ impl Update<'_> {
             Some(text) => check::parse(text).ok(),
             None => Some(health::default_check(self.is_udp(), None)),
         };
-        let health = check.and_then(|check| check.manifest(&[])).unwrap_or_default();
+        let health = json!(check.and_then(|check| check.health_check(&[])));
         if !health["active"].is_object() && !self.sets("checkInterval") {
             self.result.shift_remove("checkInterval");
         }

@@ -2,7 +2,6 @@
 
 use guideway_resources::resource::ExposedService;
 
-use crate::check::Check;
 use crate::service::Service;
 use crate::{Error, Forwarding, Naming, invalid, settings};
 
@@ -135,10 +134,7 @@ impl Service<'_> {
 
     /// Refuses to make a database a single writer by the default check, which a replica passes too.
     fn check_writer_port(&self, stored: Option<&Service<'_>>) -> Result<(), Error> {
-        let did_so = |stored: &Service<'_>| {
-            stored.elects_by_default_check() || (stored.spec.single_writer && stored.check == Some(Check::Plain("TCP")))
-        };
-        if !self.elects_by_default_check() || stored.is_some_and(did_so) {
+        if !self.elects_by_default_check() || stored.is_some_and(Service::elects_by_default_check) {
             return Ok(());
         }
         let Some((port, value)) = DATABASES.into_iter().find(|(port, _)| self.has_port(*port)) else {

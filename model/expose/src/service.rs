@@ -1,16 +1,16 @@
 //! Parses the fields of a service, and refuses those that contradict each other.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use guideway_resources::duration;
 use guideway_resources::resource::{
-    Authorization, AuthorizationAction, AuthorizationPrincipal, AuthorizationRule, BackendEndpoint, Cidr,
-    ExposedService, ExposedServiceSpec,
+    Authorization, AuthorizationAction, AuthorizationPrincipal, AuthorizationRule, BackendEndpoint,
+    BackendProxyVersion, Cidr, ExposedService, ExposedServiceSpec, GatewayDuration,
 };
 
 use crate::check::{self, Check};
-use crate::manifest::Protocol;
-use crate::{Error, Naming, endpoints, invalid, settings};
+use crate::protocol::Protocol;
+use crate::{Error, Naming, endpoints, invalid, restrictions, settings};
 
 /// A BackendTrafficPolicy has at most this many targets.
 pub(crate) const MAX_PORTS: usize = 16;
@@ -25,6 +25,7 @@ pub(crate) const ANY_HOSTNAME: &str = "*";
 pub(crate) struct Service<'a> {
     pub(crate) name: &'a str,
     pub(crate) namespace: &'a str,
+    pub(crate) annotations: &'a BTreeMap<String, String>,
     pub(crate) spec: &'a ExposedServiceSpec,
     pub(crate) naming: Naming,
     pub(crate) protocol: Protocol,
@@ -35,9 +36,9 @@ pub(crate) struct Service<'a> {
     pub(crate) endpoints: Vec<BackendEndpoint>,
     pub(crate) acl: Option<Authorization>,
     pub(crate) check: Option<Check>,
-    pub(crate) check_interval: Option<String>,
-    pub(crate) idle_timeout: Option<String>,
-    pub(crate) proxy_protocol: Option<String>,
+    pub(crate) check_interval: Option<GatewayDuration>,
+    pub(crate) idle_timeout: Option<GatewayDuration>,
+    pub(crate) proxy_protocol: Option<BackendProxyVersion>,
 }
 
 impl<'a> Service<'a> {
@@ -56,6 +57,7 @@ impl<'a> Service<'a> {
         let mut read = Service {
             name: &service.metadata.name,
             namespace: &service.metadata.namespace,
+            annotations: &service.metadata.annotations,
             spec,
             naming,
             protocol: protocol(spec)?,
@@ -70,12 +72,12 @@ impl<'a> Service<'a> {
             idle_timeout: text("idleTimeout", spec.idle_timeout.as_deref(), positive_duration)?,
             proxy_protocol: text("proxyProtocol", spec.proxy_protocol.as_deref(), proxy_version)?,
         };
-        if read.acl.is_some() && spec.client_policy.contains_key("authorization") {
-            let list = naming.of(if spec.allow.is_empty() { "deny" } else { "allow" });
-            return Err(invalid(
-                "clientPolicy",
-                format!("must not have authorization beside {list}"),
-            ));
+        if restrictions::has_authorization(spec) {
+            if restrictions::has_allow_list(spec) || !spec.deny.is_empty() {
+                return Err(second_acl(if spec.deny.is_empty() { "allow" } else { "deny" }, naming));
+            }
+            // `allow: [any]` only says that the service has no such list.
+            read.acl = None;
         }
         if spec.redirect_to_https {
             read.check_redirect()?;
@@ -141,7 +143,10 @@ impl<'a> Service<'a> {
         } else if spec.certificate.is_some() && !is_tls {
             ("certificate", format!("needs {hostnames}; \"*\" stands for any name"))
         } else if spec.certificate.is_some() && spec.acme {
-            ("certificate", format!("cannot be combined with {acme}"))
+            (
+                "certificate",
+                format!("cannot be combined with {acme}; remove or reset one of them"),
+            )
         } else if spec.acme && self.is_default_site() {
             (
                 "acme",
@@ -186,11 +191,21 @@ impl<'a> Service<'a> {
     }
 }
 
+/// The error for `allow` or `deny` beside `clientPolicy.authorization`.
+pub(crate) fn second_acl(list: &str, naming: Naming) -> Error {
+    let [list, authorization] = [list, "clientPolicy.authorization"].map(|field| naming.of(field));
+    let rule = format!(
+        "must not have authorization beside {list}, because a service has one ACL; add the clients to the one that it has, or remove \
+         {list} or {authorization} in the same change"
+    );
+    invalid("clientPolicy", rule)
+}
+
 fn check_ports(ports: &[u16]) -> Result<(), Error> {
     let rule = if ports.is_empty() {
         "is required".to_owned()
     } else if ports.len() > MAX_PORTS {
-        format!("takes at most {MAX_PORTS} ports; use a port range for more")
+        return Err(too_many_ports());
     } else if ports.contains(&0) {
         "must be a list of numbers from 1 to 65535".to_owned()
     } else if BTreeSet::from_iter(ports).len() < ports.len() {
@@ -199,6 +214,13 @@ fn check_ports(ports: &[u16]) -> Result<(), Error> {
         return Ok(());
     };
     Err(invalid("ports", rule))
+}
+
+pub(crate) fn too_many_ports() -> Error {
+    invalid(
+        "ports",
+        format!("takes at most {MAX_PORTS} ports; use a port range for more"),
+    )
 }
 
 fn protocol(spec: &ExposedServiceSpec) -> Result<Protocol, Error> {
@@ -252,9 +274,10 @@ pub(crate) fn list<T>(field: &str, texts: &[String], parse: fn(&str) -> Result<T
         .collect()
 }
 
-fn proxy_version(text: &str) -> Result<String, String> {
-    match text.to_ascii_uppercase() {
-        version if version == "V1" || version == "V2" => Ok(version),
+fn proxy_version(text: &str) -> Result<BackendProxyVersion, String> {
+    match text.to_ascii_uppercase().as_str() {
+        "V1" => Ok(BackendProxyVersion::V1),
+        "V2" => Ok(BackendProxyVersion::V2),
         _ => Err("must be V1 or V2".to_owned()),
     }
 }
@@ -266,11 +289,12 @@ fn not_empty(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-fn positive_duration(text: &str) -> Result<String, String> {
-    if duration::parse(text).is_none_or(|length| length.is_zero()) {
-        return Err("must be a duration above zero, such as 30s, 10m or 1h30m".to_owned());
+fn positive_duration(text: &str) -> Result<GatewayDuration, String> {
+    let stored_form = duration::canonical(text).and_then(|text| GatewayDuration::try_from(text).ok());
+    match stored_form {
+        Some(duration) if !duration.length().is_zero() => Ok(duration),
+        _ => Err("must be a duration above zero, such as 30s, 10m or 1h30m".to_owned()),
     }
-    Ok(text.to_owned())
 }
 
 /// An RFC 1123 label, which is valid as a name, a label value and a path segment.

@@ -32,7 +32,7 @@ fn db(spec: Value) -> Result<Vec<Object>, Error> {
     let service = service(spec)?;
     let expansion = expand(&service, Naming::Fields)?;
     admit(&service, None, Naming::Fields)?;
-    Ok(expansion.parts.into_iter().map(|part| part.object).collect())
+    Ok(expansion.parts)
 }
 
 fn spec_of(parts: &[Object], kind: Kind) -> Value {
@@ -214,7 +214,7 @@ fn a_listener_keeps_its_name_and_so_does_its_route() {
         let mut changed = service(after).expect("valid");
         keep_listener_names(&mut changed, &service(before).expect("valid"));
         let expansion = expand(&changed, Naming::Fields).expect("valid");
-        let parts = Vec::from_iter(expansion.parts.into_iter().map(|part| part.object));
+        let parts = expansion.parts;
         let again = collapsed(&parts).expect("a service");
         assert_eq!(again.metadata.annotations, changed.metadata.annotations);
         let listeners = spec_of(&parts, Kind::Gateway)["listeners"].take();
@@ -253,11 +253,11 @@ fn a_patch_removes_only_what_no_longer_applies() {
             json!({"certificate": "a"}),
             json!({"acme": true}),
             "certificate",
-            json!(null),
+            json!("a"),
         ),
         (
             json!({"acme": true, "issuer": "a"}),
-            json!({"certificate": "a"}),
+            json!({"certificate": "a", "reset": ["acme"]}),
             "issuer",
             json!(null),
         ),

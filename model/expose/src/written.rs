@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::service::MAX_PORTS;
+use crate::service::{MAX_ITEMS, MAX_PORTS, too_many_ports};
 use crate::{Error, endpoints, invalid};
 
 const LISTS: [&str; 8] = [
@@ -67,6 +67,21 @@ pub fn check_restrictions(spec: &Value) -> Result<(), Error> {
         return Err(invalid("hostnames", rule));
     }
     Ok(())
+}
+
+/// Refuses a list that is too long. It copies nothing, so it comes before all that does.
+///
+/// # Errors
+/// The field that is too long.
+pub fn check_sizes(spec: &Value) -> Result<(), Error> {
+    let length = |field: &str| spec[field].as_array().map_or(0, Vec::len);
+    if length("ports") > MAX_PORTS {
+        return Err(too_many_ports());
+    }
+    match LISTS.into_iter().find(|field| length(field) > MAX_ITEMS) {
+        Some(field) => Err(invalid(field, format!("must have at most {MAX_ITEMS} items"))),
+        None => Ok(()),
+    }
 }
 
 /// How many parts a service has at least. It costs next to nothing, so that a request for too many is refused before any is made.

@@ -31,7 +31,7 @@ pub fn parse(text: &str) -> Option<Duration> {
 }
 
 /// A duration in the grammar of the Gateway API (GEP-2257), which is what is stored; `None` if it has no such form.
-pub(crate) fn canonical(text: &str) -> Option<String> {
+pub fn canonical(text: &str) -> Option<String> {
     if format::matches(format::DURATION, text) {
         return Some(text.to_owned());
     }

@@ -159,3 +159,10 @@ pub const RISING_HOOK_EPOCHS: u32 = 12;
 
 /// From this level on, the condition of a Drain counts one session in the singular.
 pub const SINGULAR_SESSION: u32 = 12;
+
+/// From this level on, a part of an ExposedService changes only with its service, and the history does not hold it. The built-in roles
+/// name `exposedservices`, and a part may have a qualified name.
+pub const READ_ONLY_PARTS: u32 = 13;
+
+/// Introduced `Command::Expect`, by which a change depends on services that it leaves as they are.
+pub const EXPECTED_VERSIONS: u32 = 13;

@@ -8,9 +8,6 @@ use crate::object::{Object, ObjectKey};
 /// The label of a part; its value is the service's name.
 pub const LABEL: &str = "guideway.dev/expose";
 
-/// The label of the objects that `guideway import` prints; its value is the format. A service of the same name takes their place.
-pub const IMPORT_LABEL: &str = "guideway.dev/import";
-
 /// The annotation of a Backend or Service with the DNS names that must not lead to a loopback address, separated by commas. An
 /// ExposedService has that of its Backend, so that an export keeps it.
 pub const NO_LOOPBACK: &str = "guideway.dev/no-loopback";
@@ -32,16 +29,26 @@ pub const KINDS: [Kind; 9] = [
     Kind::AcmeCertificate,
 ];
 
-/// Whether a part of the service can have this kind and name: the service's own, or for a route and its policy that with a port.
+/// Whether a part of the service can have this kind and name: the service's own, or for a route and its policy also that with a port,
+/// and the [`qualified_name`] of either.
 pub fn can_be_named(service: &str, kind: Kind, name: &str) -> bool {
-    let Some(suffix) = name.strip_prefix(service) else {
-        return false;
-    };
-    if suffix.is_empty() {
+    if name == service {
         return KINDS.contains(&kind);
     }
+    let usual_name = match name.rsplit_once('.') {
+        Some((usual_name, qualifier)) if qualifier == service => usual_name,
+        _ => name,
+    };
+    let Some(suffix) = usual_name.strip_prefix(service) else {
+        return false;
+    };
     let has_port = suffix.strip_prefix('-').is_some_and(|port| port.parse::<u16>().is_ok());
-    has_port && matches!(kind, Kind::TcpRoute | Kind::UdpRoute | Kind::BackendTrafficPolicy)
+    (suffix.is_empty() || has_port) && matches!(kind, Kind::TcpRoute | Kind::UdpRoute | Kind::BackendTrafficPolicy)
+}
+
+/// The name of a service's part whose usual name a part of another service has.
+pub fn qualified_name(service: &str, usual_name: &str) -> String {
+    format!("{usual_name}.{service}")
 }
 
 /// The service that an object's label names, whether that is stored or not.

@@ -69,6 +69,7 @@ pub(crate) fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
             let mut rules = by_group(WRITE, level, |kind| is_configuration(kind) && kind.info().namespaced);
             rules.extend(rules_of("view", level));
             rules.extend(server_drains(level));
+            rules.extend(exposed_services(WRITE, level));
             rules
         }
         "view" => {
@@ -110,6 +111,7 @@ pub(crate) fn rules_of(name: &str, level: u32) -> Vec<PolicyRule> {
             if level >= level::REBALANCES {
                 rules.push(rule(READ, &[OWN_GROUP], &["rebalances"]));
             }
+            rules.extend(exposed_services(READ, level));
             rules.push(PolicyRule {
                 verbs: strings(&["get"]),
                 non_resource_urls: strings(&["/metrics"]),
@@ -155,13 +157,18 @@ fn server_drains(level: u32) -> Option<PolicyRule> {
     (level >= level::SERVERS).then(|| rule(&["delete", "update"], &[OWN_GROUP], &["servers/drain"]))
 }
 
+/// The permissions on the parts grant the same, but a user can pass on only the rules that their roles have.
+fn exposed_services(verbs: &[&str], level: u32) -> Option<PolicyRule> {
+    (level >= level::READ_ONLY_PARTS).then(|| rule(verbs, &[OWN_GROUP], &["exposedservices"]))
+}
+
 /// Whether the role `view` can read this kind as configuration. Events must not reveal anything about other kinds.
 pub fn is_viewed(kind: Kind) -> bool {
     (is_configuration(kind) && kind != Kind::Secret) || kind == Kind::ExposedService
 }
 
-/// Whether a kind configures traffic. The match is exhaustive, so that a new kind cannot be forgotten. An ExposedService has the
-/// permissions of its parts, so no role names it.
+/// Whether a kind configures traffic. The match is exhaustive, so that a new kind cannot be forgotten. ExposedServices have
+/// rules of their own.
 fn is_configuration(kind: Kind) -> bool {
     match kind {
         Kind::Service

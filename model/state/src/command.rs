@@ -382,6 +382,8 @@ pub enum Command {
         /// The write; its outcome is that of this command.
         command: Box<Command>,
     },
+    /// Changes nothing, and is refused as a conflict unless each object has this `resourceVersion`. Needs cluster level 13.
+    Expect(Vec<(ObjectKey, u64)>),
 }
 
 /// A failed condition of a service's part.

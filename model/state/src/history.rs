@@ -16,6 +16,7 @@ use guideway_resources::kind::Kind;
 use guideway_resources::meta::UnixMillis;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey, spec_equal};
+use guideway_resources::parts;
 use guideway_resources::resource::{Blob, Secret, SubjectKind};
 use imbl::Vector;
 use schemars::JsonSchema;
@@ -69,7 +70,8 @@ pub struct ObjectChange {
     pub key: ObjectKey,
     /// The type of change.
     pub action: Action,
-    /// The object before the change, without its status. A Secret stays encrypted.
+    /// The object before the change, without its status. A Secret stays encrypted. From level 13 on, the history omits it if
+    /// [`ObjectChange::part_of`] is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<Object>,
     /// The floating addresses of a Gateway that was deleted, or whose `spec.addresses` changed. The allocator prefers them when that is undone.
@@ -124,6 +126,12 @@ impl ObjectChange {
             Some(service) => Name::new(&self.key.namespace, service).key(Kind::ExposedService),
             None => self.key.clone(),
         }
+    }
+
+    /// Like [`ObjectChange::subject`], but also for an object that has become a part or ceased to be one. `current` is the object now.
+    pub(crate) fn unit(&self, current: Option<&Object>) -> ObjectKey {
+        let owner = self.before.iter().chain(current).find_map(parts::owner);
+        owner.unwrap_or_else(|| self.subject())
     }
 }
 

@@ -76,7 +76,7 @@ pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal, WireError> {
 }
 
 /// The names of the commands, as the wire has them.
-const COMMANDS: [&str; 47] = [
+const COMMANDS: [&str; 48] = [
     "InitCluster",
     "Create",
     "Replace",
@@ -124,6 +124,7 @@ const COMMANDS: [&str; 47] = [
     "ExpireSwitchover",
     "StoreServices",
     "Checked",
+    "Expect",
 ];
 
 fn explain(json: &[u8], error: &serde_json::Error) -> WireError {
@@ -484,6 +485,10 @@ mod tests {
                 }],
                 command: Box::new(Command::Together(Vec::new())),
             },
+            Command::Expect(vec![(
+                guideway_resources::name::Name::new("default", "web").key(Kind::ExposedService),
+                7,
+            )]),
         ]
     }
 

@@ -27,6 +27,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The field manager for server-side apply.
 pub(super) const MANAGER: &str = "guideway";
 
+/// The managers of the plain objects that were parts of a service: that of 0.7.0 and earlier, and that of an object without any.
+const FORMER_PARTS: [&str; 2] = ["guideway-expose", "before-first-apply"];
+
 /// File extensions that are read from a directory.
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 
@@ -44,7 +47,7 @@ pub(crate) struct ApplyArgs {
     /// Take ownership of fields that another field manager owns
     #[arg(long)]
     force_conflicts: bool,
-    /// Apply the change even if it is known to break an ExposedService, or one of them awaits confirmation
+    /// Apply the change even if it is known to break an ExposedService, one of them awaits confirmation, or it cannot be rolled back
     #[arg(long)]
     force: bool,
     /// Skip objects of unsupported kinds, such as Deployments, and apply the rest
@@ -198,7 +201,7 @@ async fn send(client: &Client, manifests: &[Manifest], options: Options<'_>) -> 
         objects: json!(objects),
         confirm_within: json!(options.confirm_within),
         // An exported file overrides the commands that created its objects.
-        force_managers: json!([guideway_expose::MANAGER, pool::MANAGER]),
+        force_managers: json!([FORMER_PARTS[0], FORMER_PARTS[1], pool::MANAGER]),
         ..ChangeSetSpec::default()
     };
     let (namespace, secrets, mut pruned) = (options.scope.namespace.as_deref(), options.scope.secrets, Vec::new());

@@ -41,6 +41,9 @@ pub(super) struct SetArgs {
     /// Namespace of the Secret
     #[arg(short, long, default_value = "default", value_parser = dns_label)]
     namespace: String,
+    /// Store it even if the clients of a service that uses the Secret would reject it
+    #[arg(long)]
+    force: bool,
 }
 
 /// Why a certificate was not stored.
@@ -69,8 +72,8 @@ pub(super) async fn execute(client: &Client, Task::Set(args): &Task) -> Result<S
         ..ChangeSetSpec::default()
     };
     let path = format!(
-        "{GROUP}/namespaces/{}/changesets?fieldManager={MANAGER}&force=true",
-        args.namespace
+        "{GROUP}/namespaces/{}/changesets?fieldManager={MANAGER}&force=true&ignoreProblems={}",
+        args.namespace, args.force
     );
     let applied = client::change_set::submit(client, &path, "certificate", &spec, &[String::new()]).await?;
     client::warn(&applied.warnings);

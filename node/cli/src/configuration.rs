@@ -1,6 +1,6 @@
 //! Reads the objects that users wrote: those that `guideway export` prints and `guideway apply --prune` may delete.
 
-mod defaults;
+pub(super) mod defaults;
 
 use guideway_client::list::matching;
 use guideway_client::{Client, RequestError, discovery};
@@ -44,8 +44,6 @@ pub(super) enum Class {
     Operation,
     /// Built in, generated or mirrored.
     Derived,
-    /// A part of a stored ExposedService.
-    Part,
     /// What a cluster's administrator has set up for the team whose namespace is the scope.
     Tenancy,
     /// Stands for the objects of a kind that the user may not list.
@@ -62,8 +60,8 @@ pub(super) struct Entry {
 }
 
 /// Every stored object of a scope, by kind, namespace and name. Fails if the user may list none of the kinds, or not the
-/// credentials that the scope includes. The parts of stored services are left out unless they are asked for.
-pub(super) async fn read(client: &Client, scope: Scope<'_>, with_parts: bool) -> Result<Vec<Entry>, RequestError> {
+/// credentials that the scope includes. The parts of stored services are left out.
+pub(super) async fn read(client: &Client, scope: Scope<'_>) -> Result<Vec<Entry>, RequestError> {
     let (mut entries, mut refusal, mut may_list) = (Vec::new(), None, false);
     for resource in discovery::resources(client).await? {
         let Some(kind) = Kind::by_name(&resource.group, &resource.kind) else {
@@ -72,8 +70,13 @@ pub(super) async fn read(client: &Client, scope: Scope<'_>, with_parts: bool) ->
         if kind == Kind::FloatingAddress || (scope.namespace.is_some() && !resource.namespaced) {
             continue;
         }
-        let query = if with_parts { "" } else { "?omitParts=true" };
-        let objects = match matching(client, &(resource.collection(scope.namespace) + query), None).await {
+        let objects = match matching(
+            client,
+            &(resource.collection(scope.namespace) + "?omitParts=true"),
+            None,
+        )
+        .await
+        {
             Err(error) if error.has_status(StatusCode::FORBIDDEN) && !(scope.secrets && is_credential(kind)) => {
                 entries.push(Entry::unreadable(kind));
                 refusal.get_or_insert(error);
@@ -108,12 +111,6 @@ pub(super) async fn read(client: &Client, scope: Scope<'_>, with_parts: bool) ->
         )
     });
     Ok(entries)
-}
-
-/// Whether a stored service owns an object.
-fn is_part(object: &Value) -> bool {
-    let mut owners = object["metadata"]["ownerReferences"].as_array().into_iter().flatten();
-    object["metadata"]["labels"].get(parts::LABEL).is_some() && owners.any(|owner| owner["kind"] == "ExposedService")
 }
 
 /// A team can write neither quotas nor ExposurePolicies, so that of `guideway tenant create` vouches for the role binding of its name.
@@ -155,14 +152,12 @@ impl Entry {
     fn new(kind: Kind, object: Value, scope: Scope<'_>) -> Entry {
         // No service is generated or a credential, and there may be thousands.
         let decoded = (kind != Kind::ExposedService).then(|| decode(kind, &object)).flatten();
-        let is_part = is_part(&object);
         let is_derived = is_built_in(kind, &object) || decoded.as_ref().is_some_and(|decoded| !is_recorded(decoded));
         let is_credential = is_credential(kind) || decoded.as_ref().is_some_and(binds_only_its_token);
         let metadata = ObjectHead::of(&object).metadata;
         let manifest = without_server_fields(object);
         let class = match kind {
             Kind::Drain | Kind::Ban | Kind::Rebalance => Class::Operation,
-            _ if is_part => Class::Part,
             _ if is_derived || is_initial(kind, &manifest) => Class::Derived,
             _ if is_credential && !scope.secrets => Class::Credential,
             _ => Class::Configuration,

@@ -41,6 +41,21 @@ pub(super) struct DeleteArgs {
     /// Show what would be deleted and the effect on traffic, without deleting it
     #[arg(long)]
     dry_run: bool,
+    /// Delete even if that is known to break an ExposedService, one of them awaits confirmation, or it cannot be rolled back
+    #[arg(long)]
+    force: bool,
+}
+
+impl DeleteArgs {
+    /// The parameters for `--dry-run` and `--force`, each after an ampersand.
+    fn query(&self) -> String {
+        let parameters = [(self.dry_run, "&dryRun=All"), (self.force, "&ignoreProblems=true")];
+        String::from_iter(
+            parameters
+                .into_iter()
+                .filter_map(|(is_set, text)| is_set.then_some(text)),
+        )
+    }
 }
 
 /// What becomes of the parts of a deleted service. The values are kubectl's.
@@ -107,6 +122,7 @@ pub(super) async fn execute(client: &Client, args: &DeleteArgs) -> Result<(), Fa
         let parameters = [
             (args.dry_run, "dryRun=All"),
             (orphans(&target), "propagationPolicy=Orphan"),
+            (orphans(&target) && args.force, "ignoreProblems=true"),
         ];
         let query = Vec::from_iter(
             parameters
@@ -148,7 +164,7 @@ async fn delete_together(
 ) -> Result<(), DeleteError> {
     loop {
         let references: Vec<Value> = targets.iter().map(Target::reference).collect();
-        let error = match delete_all(client, &references, args.dry_run).await {
+        let error = match delete_all(client, &references, &args.query()).await {
             Ok(warnings) => {
                 client::warn(&warnings);
                 return Ok(());

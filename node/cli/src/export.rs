@@ -31,8 +31,7 @@ pub(super) async fn execute(client: &Client, args: &ExportArgs) -> Result<String
         secrets: args.secrets,
     };
     let (mut entries, others): (Vec<Entry>, Vec<Entry>) =
-        (configuration::read(client, scope, false).await?.into_iter())
-            .partition(|entry| entry.class == Class::Configuration);
+        (configuration::read(client, scope).await?.into_iter()).partition(|entry| entry.class == Class::Configuration);
     let mut warnings = omissions(&others);
     let has_address = |entry: &Entry| matches!(entry.kind, Kind::Gateway | Kind::ExposedService);
     let mut groups = entries.chunk_by_mut(|one, other| has_address(one) == has_address(other));

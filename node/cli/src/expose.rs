@@ -10,9 +10,13 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, ValueEnum};
 use guideway_client::{self as client, Client, RequestError};
 pub(super) use guideway_expose::dns_label;
+use guideway_resources::Kind;
+use guideway_wire::object_head::ObjectHead;
+use hyper::StatusCode;
 use serde_json::{Map, Value};
 
 use self::request::Written;
+use super::configuration::defaults;
 use super::manifest::{self, YamlError};
 use super::rollout;
 use super::wait::{self, WaitError};
@@ -131,7 +135,8 @@ pub(super) struct ExposeArgs {
     /// Other settings of a BackendTrafficPolicy as YAML, such as '{loadBalancer: {type: LeastConnections}}'
     #[arg(long, value_name = "YAML", value_parser = settings, help_heading = CONNECTIONS)]
     backend_policy: Option<Map<String, Value>>,
-    /// Flags to return to their defaults, separated by commas; other omitted flags keep their stored values
+    /// Flags to return to their defaults, separated by commas; other omitted flags keep their stored values. To go from --certificate to
+    /// --acme or back, reset the earlier one
     #[arg(long, value_name = "FLAGS", value_enum, value_delimiter = ',', help_heading = CHANGING)]
     reset: Vec<Setting>,
     /// Apply the change even if it is known to break a service, or the service awaits confirmation
@@ -249,7 +254,7 @@ impl ExposeArgs {
 pub(super) async fn dry_run(client: Option<&Client>, args: &ExposeArgs) -> Result<String, ExposeError> {
     let alone = request::manifests(args);
     let Some(client) = client else {
-        return Ok(manifest::yaml(&alone?)?);
+        return Ok(yaml(&alone?)?);
     };
     let (exists, preview) = tokio::join!(request::exists(client, args), request::send(client, args, true));
     let manifests = match (preview, alone) {
@@ -267,7 +272,19 @@ pub(super) async fn dry_run(client: Option<&Client>, args: &ExposeArgs) -> Resul
         }
         (Err(error), Err(_)) => return Err(error),
     };
-    Ok(manifest::yaml(&manifests)?)
+    Ok(yaml(&manifests)?)
+}
+
+/// The manifests of parts as a user would write them, without defaults.
+fn yaml(manifests: &[Value]) -> Result<String, YamlError> {
+    let without_defaults = |manifest: &Value| {
+        let head = ObjectHead::of(manifest);
+        match Kind::by_name(head.group(), &head.kind) {
+            Some(kind) => defaults::remove(kind, manifest),
+            None => manifest.clone(),
+        }
+    };
+    manifest::yaml(&Vec::from_iter(manifests.iter().map(without_defaults)))
 }
 
 fn report(args: &ExposeArgs, written: &Written, suffix: &str) {
@@ -293,6 +310,16 @@ pub(super) async fn execute(client: &Client, args: &ExposeArgs) -> Result<String
     if args.no_wait {
         return Ok(String::new());
     }
+    // A role that grants only the service shows neither its parts nor its servers.
+    let gateway = written.object("Gateway").map(manifest::path).unwrap_or_default();
+    if client
+        .get(&gateway)
+        .await
+        .is_err_and(|error| error.has_status(StatusCode::FORBIDDEN))
+    {
+        wait::report("not waiting until it serves, which needs the role view");
+        return Ok(lines(&written.addresses));
+    }
     if let Some(certificate) = written.object("ACMECertificate") {
         acme::issued(client, args, certificate).await?;
     }
@@ -313,9 +340,9 @@ pub(super) async fn execute(client: &Client, args: &ExposeArgs) -> Result<String
         let unfiltered = super::firewall::unfiltered_routes(client, Some((&args.namespace, &args.name))).await;
         (super::firewall::notice(&unfiltered.unwrap_or_default()).lines()).for_each(wait::report);
     }
-    Ok(serving
-        .addresses
-        .iter()
-        .flat_map(|address| [address.as_str(), "\n"])
-        .collect())
+    Ok(lines(&serving.addresses))
+}
+
+fn lines(addresses: &[String]) -> String {
+    addresses.iter().flat_map(|address| [address.as_str(), "\n"]).collect()
 }

@@ -50,13 +50,12 @@ pub async fn submit(
     Ok(Applied { status, warnings })
 }
 
-/// Deletes objects atomically, and returns the warnings.
-pub async fn delete_all(client: &Client, references: &[Value], dry_run: bool) -> Result<Vec<String>, RequestError> {
+/// Deletes objects atomically, and returns the warnings. `query` has further parameters, each after an ampersand.
+pub async fn delete_all(client: &Client, references: &[Value], query: &str) -> Result<Vec<String>, RequestError> {
     if references.is_empty() {
         return Ok(Vec::new());
     }
     let set = json!({"metadata": {"name": "delete"}, "spec": {"deletions": references}});
-    let query = if dry_run { "&dryRun=All" } else { "" };
     let path = format!("{GROUP}/namespaces/default/changesets?fieldValidation=Strict{query}");
     Ok(client.post_warned(&path, &set).await?.1)
 }

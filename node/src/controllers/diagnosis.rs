@@ -145,6 +145,12 @@ impl Diagnosis {
                 symptoms,
                 kernel::datagrams_without_socket(),
             );
+            if is_active {
+                let state = Arc::clone(&applied.borrow().state);
+                detector.follow_changes(started.elapsed().as_secs(), |subject| {
+                    service_generation(&state, subject)
+                });
+            }
             let mut found = self.findings(&detector, &mut proxied).await;
             let (Applied { index, state, .. }, own) = (applied.borrow().clone(), self.consensus.node_id());
             pending.keep_unplanned(state.node(own), (index, planned), &mut found);
@@ -171,6 +177,12 @@ impl Diagnosis {
             }
         }
     }
+}
+
+/// `None` if the listener belongs to no service.
+fn service_generation(state: &State, subject: &Subject) -> Option<i64> {
+    let service = state.service_of(state.get(&subject.listener.owner())?)?;
+    Some(service.meta().generation)
 }
 
 fn finding(cause: Cause, detail: String) -> Finding {

@@ -33,7 +33,7 @@ use crate::system::host_services::HostServices;
 const FILE: &str = "host-ports.json";
 
 /// Changing this annotation of a Gateway or ListenerSet counts as a change of its listeners.
-const RETRY_BIND: &str = "guideway.dev/retry-bind";
+const RETRY_BIND: &str = guideway_resources::resource::Gateway::RETRY_BIND;
 
 /// How long one reading of the host's sockets is used, since many binds may fail together.
 const SERVICES_LIFETIME: Duration = Duration::from_secs(1);
@@ -92,7 +92,7 @@ impl HostPorts {
             self.is_saved = false;
             return None;
         }
-        let owner = port.listeners.first()?.owner();
+        let owner = applied.state.subject_of(&port.listeners.first()?.owner());
         Some(BindFailure {
             address: port.address.to_string(),
             errno: Errno::ADDRINUSE.raw_os_error(),

@@ -9,8 +9,12 @@ use crate::http::status::Status;
 use crate::rest::commit::MAX_OBJECTS;
 use crate::rest::services::{self, as_service};
 
-/// Refuses a set that would have too many objects, before any service is expanded.
+/// Refuses a set that has too long a list in a service, or would have too many objects, before any service is expanded.
 pub(super) fn check_size(items: &[Item]) -> Result<(), Status> {
+    for item in items.iter().filter(|item| item.is_service()) {
+        let checked = item.manifest.as_ref().map_or(Ok(()), services::check_sizes);
+        checked.map_err(|status| status.within(&item.path))?;
+    }
     let count_of = |item: &Item| match &item.manifest {
         Some(manifest) if item.is_service() => guideway_expose::fewest_parts(&manifest["spec"]),
         Some(_) => 1,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use guideway_resources::{Kind, ObjectKey};
+use guideway_resources::Kind;
 use guideway_state::State;
 use guideway_state::history::{Action, ObjectChange, Revision};
 use guideway_state::rbac::{Attributes, ResourceAttributes, User, authorize, held};
@@ -51,13 +51,25 @@ impl<'a> Visibility<'a> {
         changes.filter(|change| self.shows(revision.number, change)).collect()
     }
 
-    /// A service has the permissions of the parts that it had before the change, and that it has now.
+    /// A rule on a service covers its parts. Without one, it has the permissions of the parts that it had before the change, and has now.
     fn shows(&mut self, number: u64, change: &'a ObjectChange) -> bool {
         let key = &change.key;
-        if key.kind != Kind::ExposedService {
-            return self.allows(number, key.kind, key);
+        let service = change
+            .part_of
+            .as_ref()
+            .or((key.kind == Kind::ExposedService).then_some(&key.name));
+        if service.is_some_and(|name| self.allows(number, Kind::ExposedService, (&key.namespace, name))) {
+            return true;
         }
-        let versions = change.before.iter().chain(self.state.get(key)).filter_map(as_service);
+        let (kind, key) = (key.kind, (key.namespace.as_str(), key.name.as_str()));
+        if kind != Kind::ExposedService {
+            return self.allows(number, kind, key);
+        }
+        let versions = change
+            .before
+            .iter()
+            .chain(self.state.get(&change.key))
+            .filter_map(as_service);
         let kinds = Vec::from_iter(versions.flat_map(|service| guideway_expose::part_kinds(&service.spec)));
         self.allows(number, Kind::Gateway, key) && kinds.into_iter().all(|kind| self.allows(number, kind, key))
     }
@@ -73,11 +85,11 @@ impl<'a> Visibility<'a> {
         None
     }
 
-    /// Whether the user may get the object of this kind with the namespace and the name of `key`.
-    fn allows(&mut self, number: u64, kind: Kind, key: &'a ObjectKey) -> bool {
+    /// Whether the user may get the object of this kind with this namespace and name.
+    fn allows(&mut self, number: u64, kind: Kind, (namespace, name): (&'a str, &'a str)) -> bool {
         let mut namespace = match kind {
-            Kind::Namespace => key.name.as_str(),
-            _ => key.namespace.as_str(),
+            Kind::Namespace => name,
+            _ => namespace,
         };
         // A role in a new namespace gives no access to what a deleted one of the same name contained.
         if self.deleted.get(namespace).is_some_and(|deleted| number <= *deleted) {
@@ -107,7 +119,7 @@ impl<'a> Visibility<'a> {
         });
         match *access {
             Access::All => true,
-            Access::ByName => may_get(&key.name),
+            Access::ByName => may_get(name),
             Access::Denied => false,
         }
     }

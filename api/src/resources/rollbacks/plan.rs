@@ -1,25 +1,25 @@
 //! Computes the writes that restore a revision, and the changes to skip.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use guideway_resources::meta::{Uid, UnixMillis};
 use guideway_resources::object::validate_update;
 use guideway_resources::sealing::{self, Sealer};
 use guideway_resources::validation::{Cause, CauseReason};
-use guideway_resources::{Kind, Object, ObjectKey};
+use guideway_resources::{Kind, Object, ObjectKey, parts};
 use guideway_state::command::Part;
-use guideway_state::history::{Action, ObjectChange, Revision, is_generated, is_operation, is_recorded, originals};
+use guideway_state::history::{Action, ObjectChange, Revision, is_generated, is_operation, is_recorded};
 use guideway_state::{Command, State};
 use guideway_status::condition::enumerate;
 use uuid::Uuid;
 
+use super::services::{self, Originals, Undone};
 use crate::auth::authorization;
 use crate::catalog::Verb;
 use crate::http::status::Status;
 use crate::request::target::Target;
 use crate::resources::revisions::visibility::Visibility;
-use crate::resources::revisions::{decrypted_if_possible, difference, without_parts};
+use crate::resources::revisions::{decrypted_if_possible, difference};
 use crate::resources::types::revision::RollbackStatus;
 
 /// Objects in one rollback, in which the parts of a service count in its place; a larger one is refused with 422. Every node applies them while other writes wait.
@@ -46,9 +46,6 @@ pub(super) struct Plan {
     pub(super) steps: Vec<Step>,
     pub(super) status: RollbackStatus,
 }
-
-/// Objects as they were at a revision; `None` for those that did not exist.
-type Originals<'a> = BTreeMap<&'a ObjectKey, Option<&'a Object>>;
 
 /// Plans the Rollback of this name. It undoes the revisions that the caller sees, so a tenant's rollback leaves other
 /// tenants alone.
@@ -93,9 +90,8 @@ pub(super) fn plan(
         },
     };
     let wanted = plan.undone(state, &mut visibility, request.only)?;
-    let services = wanted.keys().filter(|key| key.kind == Kind::ExposedService).count();
     for (key, original) in &wanted {
-        let original = original.map(|object| decrypted(object, sealer));
+        let original = original.as_ref().map(|object| decrypted(object, sealer));
         let original = original.transpose().map_err(invalid)?;
         let current = state.get(key).map(|object| decrypted_if_possible(object, sealer));
         if key.kind == Kind::Namespace && original.is_none() && keeps_objects(state, &key.name, &wanted) {
@@ -113,14 +109,13 @@ pub(super) fn plan(
         } else {
             plan.restore(key, current.as_ref(), original);
         }
-        if plan.status.changes.len() > MAX_OBJECTS + services {
+        if plan.status.changes.len() > MAX_OBJECTS {
             return Err(invalid(format!(
                 "the rollback would change more than {MAX_OBJECTS} objects; roll back to a later revision first"
             )));
         }
     }
     plan.check_does_something()?;
-    without_parts(&mut plan.status.changes);
     Ok(plan)
 }
 
@@ -184,13 +179,18 @@ impl Plan {
         state: &'a State,
         visibility: &mut Visibility<'a>,
         only: Option<u64>,
-    ) -> Result<Originals<'a>, Status> {
+    ) -> Result<Originals, Status> {
         let (mut changes, mut has_hidden) = (Vec::new(), false);
         for revision in state.history().after(self.status.to_revision) {
             if only.is_some_and(|only| revision.number > only) {
-                for change in changes.extract_if(.., |change: &mut &ObjectChange| {
-                    revision.position_of(&change.key).is_some() || revision.position_of(&change.subject()).is_some()
-                }) {
+                let is_changed_again = |undone: &mut Undone<'_>| {
+                    let service = state.get(&undone.change.key).and_then(parts::owner);
+                    let mut keys = [undone.change.key.clone(), undone.change.subject()]
+                        .into_iter()
+                        .chain(service);
+                    keys.any(|key| revision.position_of(&key).is_some())
+                };
+                for Undone { change, .. } in changes.extract_if(.., is_changed_again) {
                     if change.part_of.is_none() {
                         let reason = format!("revision {} has changed it since", revision.number);
                         self.skip(&change.key, &reason);
@@ -206,12 +206,20 @@ impl Plan {
                 )));
             }
             has_hidden |= visible.is_empty();
-            changes.extend(without_operations(state, revision, visible));
+            let undone = without_operations(state, revision, visible).into_iter();
+            changes.extend(undone.map(|change| Undone {
+                revision: revision.number,
+                change,
+            }));
         }
         if has_hidden {
             self.status.skipped.push(HIDDEN_REVISIONS.to_owned());
         }
-        Ok(originals(changes.into_iter()))
+        let (originals, skipped) = services::originals(state, &changes);
+        for (service, reason) in skipped {
+            self.skip(&service, &reason);
+        }
+        Ok(originals)
     }
 
     fn restore(&mut self, key: &ObjectKey, current: Option<&Object>, original: Option<Object>) {
@@ -295,10 +303,11 @@ fn commands(current: Option<&Object>, original: Option<Object>) -> Vec<Command> 
 
 /// Whether deleting a namespace would take objects with it that the rollback does not delete. Generated ones go with
 /// their Service.
-fn keeps_objects(state: &State, namespace: &str, wanted: &Originals<'_>) -> bool {
+fn keeps_objects(state: &State, namespace: &str, wanted: &Originals) -> bool {
     let kinds = Kind::all().filter(|kind| kind.info().namespaced);
     let mut contents = kinds.flat_map(|kind| state.list(kind, Some(namespace), None));
-    contents.any(|object| !(is_generated(object) || (is_recorded(object) && wanted.contains_key(&object.key()))))
+    let is_deleted = |object: &Object| is_recorded(object) && wanted.contains_key(&state.subject_of(&object.key()));
+    contents.any(|object| !is_generated(object) && !is_deleted(object))
 }
 
 fn decrypted(object: &Object, sealer: &dyn Sealer) -> Result<Object, String> {

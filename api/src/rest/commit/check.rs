@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use guideway_expose::Naming;
-use guideway_resources::{Kind, ObjectKey, parts};
+use guideway_resources::{Kind, Object, ObjectKey, parts};
+use guideway_state::State;
 use guideway_state::command::Fault;
 use guideway_state::serving::{self, ChangeEffect, Obstacle};
-use guideway_state::{Command, State};
 use guideway_wire::change_set::ApplyResult;
 
 use super::plan::Step;
@@ -19,9 +19,10 @@ use crate::request::caller::Caller;
 /// A refusal names so many services, and counts the others.
 const MAX_NAMED: usize = 6;
 
-const OVERRIDE: &str = "To apply it anyway, use --force, or the parameter ignoreProblems=true.";
+pub(super) const OVERRIDE: &str = "To apply it anyway, use --force, or the parameter ignoreProblems=true.";
 
 /// The check of one commit.
+#[derive(Clone)]
 pub(super) struct Check {
     caller: Arc<Caller>,
     naming: Naming,
@@ -30,11 +31,17 @@ pub(super) struct Check {
 }
 
 impl Check {
-    /// `None` if the steps are not checked: they write no service, are a rollback, or the caller insists.
+    /// `None` if the steps are not checked: they write neither a service nor a Secret, are a rollback, or the caller insists.
     pub(super) fn begin(commit: Commit<'_>, state: &State, steps: &[Step]) -> Result<Option<Check>, Status> {
         let keys = steps.iter().map(Step::key);
         let named = BTreeSet::from_iter(keys.filter(|key| key.kind == Kind::ExposedService));
-        if named.is_empty() || commit.service.ignores_problems || matches!(commit.purpose, Purpose::Rollback(_)) {
+        let writes_secret = steps
+            .iter()
+            .any(|step| matches!(step.written(), Some(Object::Secret(_))));
+        if (named.is_empty() && !writes_secret)
+            || commit.service.ignores_problems
+            || matches!(commit.purpose, Purpose::Rollback(_))
+        {
             return Ok(None);
         }
         check_nothing_is_pending(state, steps)?;
@@ -75,9 +82,17 @@ impl Check {
         for obstacle in serving::obstacles(before, after, effect) {
             if self.named.contains(&obstacle.service) {
                 lines.push(self.of_named(&obstacle));
+            } else if self.named.is_empty() {
+                if obstacle.field == "certificate" && is_bystander(&obstacle.service) {
+                    lines.push(self.of_certificate(after, &obstacle));
+                }
             } else if is_bystander(&obstacle.service) {
                 stopped.push((obstacle.service, obstacle.explanation.cause));
             }
+        }
+        // A change of plain objects gets warnings for its other effects.
+        if self.named.is_empty() {
+            return lines;
         }
         for (route, frontend) in &effect.lost {
             let service = before.get(route).and_then(parts::labelled_service).filter(is_bystander);
@@ -102,22 +117,30 @@ impl Check {
     }
 
     fn of_bystander(&self, state: &State, service: &ObjectKey, cause: &str) -> String {
-        let gateway = ObjectKey {
-            kind: Kind::Gateway,
-            ..service.clone()
-        };
-        match rollout::may_get(state, &self.caller, &gateway) {
+        match self.may_see(state, service) {
             true => format!("this change would stop {service}, which it does not name: {cause}; change both together"),
             false => "this change would stop a service of another namespace; choose another port or address".to_owned(),
         }
     }
-}
 
-/// The command, on the condition that no other write has come first and given it further faults.
-pub(super) fn guarded(expected: Vec<Fault>, command: Command) -> Command {
-    Command::Checked {
-        expected,
-        command: Box::new(command),
+    fn of_certificate(&self, state: &State, obstacle: &Obstacle) -> String {
+        match self.may_see(state, &obstacle.service) {
+            true => format!(
+                "the clients of {} would reject this certificate: {}",
+                obstacle.service, obstacle.explanation
+            ),
+            false => "the clients of a service would reject this certificate; check its names and dates".to_owned(),
+        }
+    }
+
+    fn may_see(&self, state: &State, service: &ObjectKey) -> bool {
+        let gateway = ObjectKey {
+            kind: Kind::Gateway,
+            ..service.clone()
+        };
+        [service, &gateway]
+            .into_iter()
+            .any(|key| rollout::may_get(state, &self.caller, key))
     }
 }
 

@@ -3,33 +3,31 @@
 //! | the list writes | and so |
 //! |---|---|
 //! | a service | its parts are created, changed and deleted to match |
-//! | a part | its service changes to the one that has exactly the new parts, or the list is refused |
 //! | the deletion of a service | its parts go too, with the policies, Drains and Bans that apply only to them |
-//! | a new service with the name of imported objects | it takes their place, and those that served only them go |
-//! | several objects with a service's label, which amount to one | that service is stored |
+//! | a part | it is refused |
 
-mod from_parts;
-mod imports;
+mod admission;
+mod carried_over;
 mod leftovers;
+mod read_only;
 mod to_parts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use guideway_resources::meta::Uid;
-use guideway_resources::name::Name;
 use guideway_resources::resource::ExposedService;
-use guideway_resources::{Kind, Object, ObjectKey, parts};
+use guideway_resources::{Kind, Object, ObjectKey};
 use guideway_state::command::Part;
 use guideway_state::{Command, State};
 use guideway_wire::change_set::ApplyResult;
 use uuid::Uuid;
 
-use super::MAX_OBJECTS;
+use super::{MAX_OBJECTS, order};
 use crate::http::query::ServiceOptions;
 use crate::http::status::Status;
 use crate::request::target::Target;
-use crate::rest::services::{self, as_service};
+use crate::rest::services;
 
 /// One write.
 pub(super) struct Step {
@@ -50,18 +48,8 @@ pub(crate) enum Role {
     Requested,
     /// It is a part of this service.
     Part(Arc<ExposedService>),
-    /// It is the service of a part that the caller writes.
-    Service,
-    /// It applied only to a service that is deleted, or is an imported object that a service replaces.
+    /// It applied only to a service that is deleted.
     Leftover,
-}
-
-/// The requested writes to one service and its parts, as places in the list.
-#[derive(Default)]
-struct Group {
-    /// The last one, if the service is deleted and created anew.
-    service: Option<usize>,
-    parts: Vec<usize>,
 }
 
 struct Planner<'a> {
@@ -71,8 +59,8 @@ struct Planner<'a> {
     requested: Vec<Step>,
     /// The place of the last requested write to each object.
     places: BTreeMap<ObjectKey, usize>,
-    /// The imported objects that services replace.
-    imported: BTreeSet<ObjectKey>,
+    /// The parts that the services so far have, or are to have.
+    claimed: BTreeSet<ObjectKey>,
     /// The further steps, by the place of the requested one that they follow.
     derived: BTreeMap<usize, Vec<Step>>,
     derived_count: usize,
@@ -86,60 +74,39 @@ pub(super) fn complete(
     is_rollback: bool,
     options: ServiceOptions,
 ) -> Result<(Vec<Step>, Vec<String>), Status> {
-    let imported = match is_rollback {
-        true => BTreeSet::new(),
-        false => imports::delete_replaced(state, &mut requested)?,
-    };
-    let groups = groups(state, &requested);
-    if groups.is_empty() {
-        return Ok((requested, Vec::new()));
+    let places = BTreeMap::from_iter(requested.iter().map(Step::key).zip(0..));
+    for step in &mut requested {
+        let checked = read_only::check(state, step, is_rollback, |service| places.contains_key(service));
+        checked.map_err(|status| status.within(&step.label))?;
     }
+    let services = places.iter().filter(|(key, _)| key.kind == Kind::ExposedService);
+    let services = Vec::from_iter(services.map(|(_, place)| *place));
     let mut planner = Planner {
         state,
         is_rollback,
         options,
-        places: requested.iter().map(Step::key).zip(0..).collect(),
+        places,
         requested,
-        imported,
+        claimed: BTreeSet::new(),
         derived: BTreeMap::new(),
         derived_count: 0,
         warnings: Vec::new(),
     };
-    for (key, group) in &groups {
-        planner.complete_group(key, group)?;
+    for place in services {
+        planner.complete_service(place)?;
     }
     let mut steps = Vec::new();
     for (place, step) in planner.requested.into_iter().enumerate() {
-        // A part has taken such an object over.
-        if step.is_proposed || step.role != Role::Leftover {
-            steps.push(step);
-        }
+        steps.push(step);
         steps.extend(planner.derived.remove(&place).unwrap_or_default());
     }
     let mut warnings = planner.warnings;
     warnings.extend(admission_warnings(state, &steps));
-    if !is_rollback {
-        warnings.extend(leftovers::add(state, &mut steps));
+    if is_rollback {
+        return Ok((order::admissible(state, steps), warnings));
     }
+    warnings.extend(leftovers::add(state, &mut steps));
     Ok((steps, warnings))
-}
-
-fn groups(state: &State, requested: &[Step]) -> BTreeMap<ObjectKey, Group> {
-    let mut groups = BTreeMap::<ObjectKey, Group>::new();
-    for (place, step) in requested.iter().enumerate() {
-        let key = step.key();
-        if key.kind == Kind::ExposedService {
-            groups.entry(key).or_default().service = Some(place);
-            continue;
-        }
-        let stored = state.get(&key);
-        let owner = stored.and_then(parts::owner);
-        let labelled = step.written().or(stored).and_then(parts::labelled_service);
-        if let Some(service) = owner.or(labelled) {
-            groups.entry(service).or_default().parts.push(place);
-        }
-    }
-    groups
 }
 
 /// The warnings about parts that depend on other objects, in the terms of their services.
@@ -162,22 +129,11 @@ fn admission_warnings(state: &State, steps: &[Step]) -> Vec<String> {
 }
 
 impl Planner<'_> {
-    fn complete_group(&mut self, key: &ObjectKey, group: &Group) -> Result<(), Status> {
-        // Only the planner says who owns an object.
-        for &place in &group.parts {
-            if let Some(object) = self.requested[place].written_mut() {
-                parts::set_owner(object, None);
-            }
-        }
-        let writes_part = |place: &usize| self.is_rollback || self.requested[*place].written().is_some();
-        let has_parts = group.parts.iter().any(writes_part);
-        let place = group.service.or(group.parts.first().copied()).unwrap_or_default();
-        let result = match group.service.map(|place| self.requested[place].written().is_some()) {
-            Some(false) => self.delete_service(key, place),
-            Some(true) if !has_parts => self.write_service(key, place),
-            // A client that creates objects one at a time, such as Terraform, must be able to delete them so.
-            None if group.parts.len() == 1 && self.state.get(key).is_none() => Ok(()),
-            Some(true) | None => self.write_parts(key, group, place),
+    /// Adds the steps that follow from the last write to a service, which is at `place`.
+    fn complete_service(&mut self, place: usize) -> Result<(), Status> {
+        let result = match self.requested[place].written() {
+            Some(Object::ExposedService(service)) => self.write_service(place, Arc::clone(service)),
+            _ => self.delete_service(place),
         };
         result.map_err(|status| status.within(&self.requested[place].label))?;
         if self.derived_count > MAX_OBJECTS && !self.is_rollback {
@@ -192,7 +148,7 @@ impl Planner<'_> {
         let target = source.target.of(&key_of(&command));
         let mut step = Step::requested(self.state, source.label.clone(), target, command);
         step.role = role;
-        self.derived_count += usize::from(step.result != ApplyResult::Deleted && step.role != Role::Service);
+        self.derived_count += usize::from(step.result != ApplyResult::Deleted);
         self.derived.entry(place).or_default().push_mut(step)
     }
 
@@ -200,15 +156,16 @@ impl Planner<'_> {
     fn request_for(&self, key: &ObjectKey) -> Option<&Step> {
         self.places.get(key).map(|place| &self.requested[*place])
     }
-
-    /// The service before the writes.
-    fn service_before(&self, key: &ObjectKey) -> Option<Arc<ExposedService>> {
-        as_service(self.state.get(key)?).cloned()
-    }
 }
 
 impl Step {
-    pub(super) fn requested(state: &State, label: String, target: Target, command: Command) -> Step {
+    pub(super) fn requested(state: &State, label: String, target: Target, mut command: Command) -> Step {
+        // The version of a service covers its parts, so those that are deleted with it are all that it has at the commit.
+        if let Command::Delete { key, expected, .. } = &mut command
+            && key.kind == Kind::ExposedService
+        {
+            *expected = expected.or(state.get(key).map(|stored| stored.meta().resource_version));
+        }
         let result = match &command {
             Command::Create { .. } => ApplyResult::Created,
             Command::Replace { object, .. } if state.get(&object.key()) == Some(object) => ApplyResult::Unchanged,
@@ -226,15 +183,8 @@ impl Step {
     }
 
     /// The object of a step that is not proposed.
-    pub(super) fn object(&self, before: &State) -> Object {
-        if let Some(written) = self.written() {
-            return written.clone();
-        }
-        let key = self.key();
-        match before.get(&key) {
-            Some(stored) => stored.clone(),
-            None => Arc::new(named(&key)).into(),
-        }
+    pub(super) fn object<'a>(&'a self, before: &'a State) -> Option<&'a Object> {
+        self.written().or_else(|| before.get(&self.key()))
     }
 
     pub(super) fn key(&self) -> ObjectKey {
@@ -242,7 +192,7 @@ impl Step {
     }
 
     /// `None` for a deletion.
-    fn written(&self) -> Option<&Object> {
+    pub(super) fn written(&self) -> Option<&Object> {
         match &self.command {
             Command::Create { object, .. } | Command::Replace { object, .. } => Some(object),
             _ => None,
@@ -264,21 +214,12 @@ impl Step {
     }
 }
 
-fn key_of(command: &Command) -> ObjectKey {
+pub(crate) fn key_of(command: &Command) -> ObjectKey {
     match command {
         Command::Create { object, .. } | Command::Replace { object, .. } => object.key(),
         Command::Delete { key, .. } => key.clone(),
         _ => ObjectKey::default(),
     }
-}
-
-/// A service that has only its name.
-fn named(key: &ObjectKey) -> ExposedService {
-    let mut service = ExposedService::default();
-    let Name { namespace, name } = Name::of_key(key);
-    service.metadata.namespace = namespace;
-    service.metadata.name = name;
-    service
 }
 
 /// The command that stores an object, provided that the stored one stays as it is until then.

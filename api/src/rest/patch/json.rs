@@ -72,6 +72,14 @@ impl JsonPatch {
             })
     }
 
+    /// Whether an operation removes the field at a JSON pointer, by itself or with an object that contains it.
+    pub(super) fn removes(&self, pointer: &str) -> bool {
+        let field = format!("{pointer}/");
+        self.0.iter().any(|operation| {
+            matches!(operation, PatchOperation::Remove(removal) if field.starts_with(&format!("{}/", removal.path)))
+        })
+    }
+
     /// Applies every operation. On error, the document is left partly modified.
     pub(super) fn apply(&self, document: &mut Value) -> Result<(), ApplyJsonPatchError> {
         let mut budget = Budget {

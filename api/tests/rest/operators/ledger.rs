@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
+use super::export::LAST_APPLIED;
 use super::invariants::{Step, kubectl_removes_omitted_fields};
 use super::reach::ServiceName;
 use super::request::{Intent, User, Write};
@@ -21,6 +22,8 @@ pub(super) struct Ledger {
     pub(super) pending: BTreeMap<u64, BTreeMap<ServiceName, AtDeadline>>,
     /// The last whole `spec` that was accepted for each service.
     pub(super) files: BTreeMap<ServiceName, Value>,
+    /// The last file of each service that `kubectl apply` has sent.
+    pub(super) kubectl_files: BTreeMap<ServiceName, Value>,
     /// The services that were ever deleted without their parts.
     pub(super) orphaned: BTreeSet<ServiceName>,
     /// The hostnames that an administrator has written, each after its namespace.
@@ -66,6 +69,9 @@ impl Ledger {
         for (service, write) in step.writes() {
             if let Write::Whole(file) | Write::Kubectl { file, .. } = write {
                 self.files.insert(service.clone(), file.clone());
+                if step.request.body["metadata"]["annotations"][LAST_APPLIED].is_string() {
+                    self.kubectl_files.insert(service.clone(), file.clone());
+                }
             }
         }
         if step.request.orphans() {

@@ -177,7 +177,7 @@ impl Run<'_> {
         self.report.history.push("an empty cluster gets an export".to_owned());
         self.report.tally.rebuilds += 1;
         self.kind = "Rebuild".to_owned();
-        let verdict = invariants::rebuild(self.cluster, &self.now, self.options.checks_addresses).await;
+        let verdict = invariants::rebuild(self.cluster, &self.now, &self.ledger, self.options.checks_addresses).await;
         self.note(verdict.err());
     }
 

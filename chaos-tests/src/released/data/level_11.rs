@@ -20,16 +20,22 @@ pub(super) fn configure(node: &Member, endpoints: [SocketAddr; 2]) {
     api.apply_all(&plain_objects());
     from_expose(node, endpoints);
     from_a_file(node, endpoints);
-    from_the_dashboard(&api, endpoints);
     if !stores_services(node) {
         with_a_canary(node, endpoints);
     }
-    with_a_field_from_kubectl(node, endpoints[0]);
+    if writes_parts(node) {
+        from_the_dashboard(&api, endpoints);
+        with_a_field_from_kubectl(node, endpoints[0]);
+    }
     with_a_separate_policy(node, endpoints[0]);
 }
 
 fn stores_services(node: &Member) -> bool {
     super::levels(&node.api())[0] >= 12
+}
+
+pub(super) fn writes_parts(node: &Member) -> bool {
+    super::levels(&node.api())[0] <= 12
 }
 
 fn plain_objects() -> Vec<Value> {

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use serde_json::{Value, json};
 
 use super::level_8::object;
-use super::level_11::{apply_file, expose};
+use super::level_11::{apply_file, expose, writes_parts};
 use crate::kubectl::Kubectl;
 use crate::manifest;
 use crate::member::Member;
@@ -22,14 +22,16 @@ pub(super) fn configure(node: &Member, endpoints: [SocketAddr; 2]) {
     sites(node, endpoints);
     with_new_fields(node, endpoints[0]);
     node.api().apply_all(&role_on_parts());
-    let kubectl = Kubectl::new(&node.kubeconfig());
-    kubectl.must(&[
-        "label",
-        "--namespace=red",
-        "clienttrafficpolicy",
-        "admin",
-        "audited=yes",
-    ]);
+    if writes_parts(node) {
+        let kubectl = Kubectl::new(&node.kubeconfig());
+        kubectl.must(&[
+            "label",
+            "--namespace=red",
+            "clienttrafficpolicy",
+            "admin",
+            "audited=yes",
+        ]);
+    }
 }
 
 /// Opens a restricted service until a deadline, which has passed whenever a test opens the data. Returns the revision's number.

@@ -50,21 +50,24 @@ fn objects_are_described_edited_and_watched() {
     wait_for("10.0.0.1");
     let edit = |script: &str| {
         shell.try_run(&format!(
-            "TMPDIR=$PWD EDITOR='sed -i {script}' guideway edit backend db"
+            "TMPDIR=$PWD EDITOR='sed -i {script}' guideway edit exposedservice db"
         ))
     };
     assert_eq!(
         edit("s/10.0.0.1/10.0.0.2/").expect("an edit").trim(),
-        "backend/db configured"
+        "exposedservice/db configured"
     );
     wait_for("10.0.0.2");
-    assert_eq!(edit("s/absent//").expect("no edit").trim(), "backend/db unchanged");
+    assert_eq!(
+        edit("s/absent//").expect("no edit").trim(),
+        "exposedservice/db unchanged"
+    );
     assert!(
-        edit("s/weight/wait/")
+        edit("s/check:/wait:/")
             .expect_err("an unknown field")
             .contains("Your edit is in")
     );
-    shell.run("grep -q wait: guideway-edit-*.yaml; guideway delete all -l guideway.dev/expose=db");
+    shell.run("grep -q wait: guideway-edit-*.yaml; guideway delete exposedservice db");
     wait_for("backend/db deleted");
     tables_fit_and_have_other_formats(&cluster, &shell);
 }

@@ -79,7 +79,7 @@ fn a_service_that_shares_its_address_returns_with_a_rollback_or_its_export() {
     for name in ["db", "web"] {
         for restore in ["rollback --yes", "apply -f all.yaml"] {
             let gateway = shell.run(&format!(
-                "guideway delete all -l guideway.dev/expose={name}; guideway {restore}; guideway get gateway {name} -o yaml"
+                "guideway delete exposedservice {name}; guideway {restore}; guideway get gateway {name} -o yaml"
             ));
             let (_, status) = gateway.rsplit_once("\nstatus:").expect("a status");
             assert!(

@@ -72,12 +72,10 @@ fn a_service_replaces_an_earlier_import_without_closing_a_connection() {
     let apply = |text: &str| {
         let path = cluster.directory().join("imported.yaml");
         std::fs::write(&path, text).expect("a file");
-        cli.must(&format!("apply -f {}", path.display()));
+        cli.must(&format!("apply --prune -n default -f {}", path.display()));
     };
     let object = |version: &str, kind: &str, name: &str, spec: String| {
-        format!(
-            "apiVersion: {version}\nkind: {kind}\nmetadata: {{name: {name}, labels: {{guideway.dev/import: haproxy}}}}\nspec: {spec}\n---\n"
-        )
+        format!("apiVersion: {version}\nkind: {kind}\nmetadata: {{name: {name}}}\nspec: {spec}\n---\n")
     };
     let (gateway_api, server) = ("gateway.networking.k8s.io/v1", red.address());
     let listeners =

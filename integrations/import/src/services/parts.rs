@@ -24,11 +24,7 @@ pub(super) fn collapse(
     unit: &Unit<'_>,
     backend: Option<(&Backend, BackendTrafficPolicySpec)>,
 ) -> Option<ExposedService> {
-    let frame = expand(&frame(name, unit)?, Naming::Fields)
-        .ok()?
-        .parts
-        .into_iter()
-        .map(|part| part.object);
+    let frame = expand(&frame(name, unit)?, Naming::Fields).ok()?.parts.into_iter();
     let mut parts = Vec::from_iter(frame.filter(|part| part.kind() == Kind::Gateway || part.as_route().is_some()));
     let section = parts.iter().find_map(|part| match part {
         Object::Gateway(gateway) => unit.policy.port_range.map(|_| gateway.spec.listeners[0].name.clone()),

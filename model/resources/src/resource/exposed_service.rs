@@ -16,8 +16,8 @@ use crate::meta::{ObjectMeta, is_default};
 use crate::settings::ForwardingMode;
 use crate::validation::FieldErrors;
 
-/// guideway.dev/v1alpha1 ExposedService: a service as one object. Its Gateway, routes, Backend and policies are derived from it, and a
-/// request needs the permissions for those.
+/// guideway.dev/v1alpha1 ExposedService: a service as one object. Its Gateway, routes, Backend and policies are derived from it, and
+/// cannot be written.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ExposedService {
@@ -72,9 +72,10 @@ pub struct ExposedServiceSpec {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<String>,
     /// The addresses and CIDRs of the clients to admit, or `any`. It must not be empty. Default: those that the nodes' firewalls admit.
+    /// To remove a stored list, write `[any]`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub allow: Vec<String>,
-    /// The addresses and CIDRs of the clients to refuse. If `allow` has a client too, the longer prefix decides.
+    /// The addresses and CIDRs of the clients to refuse. If `allow` has a client too, the longer prefix decides. To remove a stored list, write `[]`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub deny: Vec<String>,
     /// The health check, as `guideway expose --check` takes it, such as `postgresql` or `http:/healthz`. Default: tcp, or passive for UDP.

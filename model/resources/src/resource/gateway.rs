@@ -33,6 +33,9 @@ impl Gateway {
     /// The annotation whose value lists, with commas, the listeners that serve no IPv6 clients on the nodes' own addresses.
     pub const IPV4_ONLY: &str = "guideway.dev/ipv4-only";
 
+    /// The annotation whose new value lets a listener bind a port that a service of the host has had.
+    pub const RETRY_BIND: &str = "guideway.dev/retry-bind";
+
     /// Whether [`Gateway::IPV4_ONLY`] names a listener.
     pub fn is_ipv4_only(&self, listener: &str) -> bool {
         let names = self.metadata.annotations.get(Gateway::IPV4_ONLY);

@@ -1,5 +1,6 @@
 //! Revisions that await a confirmation: those with a deadline, and those that removed a frontend with traffic.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -128,11 +129,17 @@ impl Unconfirmed {
     }
 
     /// Takes the objects of a later revision out of the pending ones, so that a deadline never undoes a later write.
-    pub(crate) fn supersede(&mut self, later: &Revision) {
+    /// `unit_of` gives the service with which an object is restored, from level 13 on.
+    pub(crate) fn supersede(&mut self, later: &Revision, unit_of: impl Fn(&ObjectChange) -> Option<ObjectKey>) {
+        let is_written = |key: &ObjectKey| later.position_of(key).is_some();
         for (number, mut pending) in self.pending.clone() {
             // Restoring some parts of a service would make them differ from it.
+            let changes = pending.revision.changes.iter();
+            let units = BTreeSet::from_iter(changes.filter(|change| is_written(&change.key)).filter_map(&unit_of));
             let is_replaced = |change: &ObjectChange| {
-                later.position_of(&change.key).is_some() || later.position_of(&change.subject()).is_some()
+                is_written(&change.key)
+                    || is_written(&change.subject())
+                    || unit_of(change).is_some_and(|unit| is_written(&unit) || units.contains(&unit))
             };
             if !pending.revision.changes.iter().any(is_replaced) {
                 continue;

@@ -13,7 +13,7 @@ use guideway_resources::meta::Condition;
 use guideway_resources::name::Name;
 use guideway_resources::object::{Object, ObjectKey};
 use guideway_resources::parts;
-use guideway_resources::resource::Secret;
+use guideway_resources::resource::{ForwardingMode, Secret};
 use guideway_status::addresses::usable_value;
 use guideway_status::condition::enumerate;
 use guideway_status::explain;
@@ -42,6 +42,9 @@ pub fn obstacles(before: &State, after: &State, effect: &ChangeEffect) -> Vec<Ob
         all.extend(of_node_ports(before, after, new));
         if old.and_then(|old| of_check_secret(before, old)).is_none() {
             all.extend(of_check_secret(after, new));
+        }
+        if old.and_then(|old| of_client_address(before, old)).is_none() {
+            all.extend(of_client_address(after, new));
         }
     }
     let stopped = effect.stopped.iter();
@@ -206,6 +209,30 @@ fn own_use(state: &State, node: &NodeInfo, socket: &SocketKey) -> Option<&'stati
         let overlaps = has_address || bound.is_none_or(|bound| bound.is_unspecified() || Some(bound) == host);
         (socket.protocol == Protocol::Tcp && port.parse() == Ok(socket.port) && overlaps).then_some(purpose)
     })
+}
+
+/// The servers can answer a client's own address only through an address of the cluster, so a listener on the nodes' own refuses all.
+fn of_client_address(state: &State, part: &Object) -> Option<Obstacle> {
+    let service = Name::of_key(&parts::labelled_service(part)?);
+    let Some(Object::ExposedService(stored)) = state.get(&service.key(Kind::ExposedService)) else {
+        return None;
+    };
+    if !stored.spec.preserve_client_address || stored.spec.forwarding == Some(ForwardingMode::DirectReturn) {
+        return None;
+    }
+    let is_usable = |address: BindAddress| matches!(address, BindAddress::Exactly(address) if !address.is_loopback() && !address.is_unspecified());
+    let claims = state.index().claims_of(&service.key(Kind::Gateway));
+    // A service that has lost its port to another has no claim.
+    let may_get_address =
+        !stored.spec.addresses.is_empty() || state.list(Kind::IpAddressPool, None, None).next().is_some();
+    if (may_get_address || !claims.is_empty()) && claims.iter().all(|(socket, _)| is_usable(socket.address)) {
+        return None;
+    }
+    let explanation = Explanation::new(
+        "it needs an address from an address pool, through which the servers answer",
+        "create one with `guideway pool create`, or send the clients' addresses by the PROXY protocol instead",
+    );
+    obstacle(part, "preserveClientAddress", explanation)
 }
 
 /// A health check that cannot log in marks every server down.

@@ -78,6 +78,9 @@ impl State {
         if let Command::Checked { expected, command } = proposal.command {
             return self.apply_checked(&expected, *command);
         }
+        if let Err(refusal) = self.check_deleted_parts(&proposal.command) {
+            return Outcome::Refused(refusal);
+        }
         let mut batch = Batch::default();
         let authorship = match &proposal.command {
             Command::Authored {
@@ -110,6 +113,17 @@ impl State {
         self.allocate_addresses(batch, &mut events);
         self.reconcile(batch, &events);
         Ok(effect)
+    }
+
+    fn check_versions(&self, versions: Vec<(ObjectKey, u64)>) -> Result<(), Refusal> {
+        for (key, version) in versions {
+            let actual = self.get(&key).map_or(0, |stored| stored.meta().resource_version);
+            if actual != version {
+                let expected = Some(version);
+                return Err(Refusal::Conflict { key, expected, actual });
+            }
+        }
+        Ok(())
     }
 
     /// Executes commands in order, and rolls all back if one is refused.
@@ -332,6 +346,7 @@ impl State {
             Command::ExpireSwitchover { backend, seen } => {
                 self.expire_switchover(batch, &backend, &seen).map(|()| Effect::Nothing)
             }
+            Command::Expect(versions) => self.check_versions(versions).map(|()| Effect::Nothing),
             Command::StoreServices(services) => self.store_services(batch, services).map(|()| Effect::Nothing),
             Command::SetTimeBack { to } => {
                 self.set_time_back(batch, to);

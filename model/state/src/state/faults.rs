@@ -26,6 +26,13 @@ impl State {
         found
     }
 
+    /// The faults by which a part is in force only in part, while its routes may serve: a setting that does not apply, or an address
+    /// that is missing.
+    pub fn unmet_settings(part: &Object) -> impl Iterator<Item = &Condition> {
+        let conditions = faults(part).map(|(_, condition)| condition);
+        conditions.filter(|condition| part.as_policy().is_some() || condition.reason == "AddressNotAssigned")
+    }
+
     /// The parts that are new or differ, also in their status, each after its earlier version.
     pub(crate) fn parts_changed_since<'a>(&self, before: &'a State) -> Vec<(Option<&'a Object>, &Object)> {
         let differences = before.objects.diff(&self.objects);

@@ -98,6 +98,9 @@ impl State {
     /// older binaries cannot read past this entry whether it is refused or not.
     pub(super) fn finalize(&mut self, level: u32, batch: &mut Batch, events: &mut Events) {
         if level > self.level {
+            if (self.level + 1..=level).contains(&level::READ_ONLY_PARTS) {
+                self.release_parts_without_service(batch);
+            }
             self.level = level;
             events.finalized = true;
             self.renew_built_in_roles(batch);
@@ -144,6 +147,7 @@ impl Command {
                 fields::level_of(object).max(level::PREVIOUS)
             }
             Command::Delete { key, .. } => key.kind.level().max(level::PREVIOUS),
+            Command::Expect(_) => level::EXPECTED_VERSIONS,
             Command::JoinNode { .. }
             | Command::StoreServices(_)
             | Command::CreateJoinToken { .. }

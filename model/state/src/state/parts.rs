@@ -10,7 +10,7 @@ use guideway_resources::parts;
 
 use super::State;
 use super::batch::Batch;
-use crate::command::CollapsedService;
+use crate::command::{CollapsedService, Command};
 use crate::outcome::Refusal;
 
 impl State {
@@ -21,6 +21,8 @@ impl State {
             let key = Name::of_key(service).key(kind);
             found.extend(self.get(&key));
             if matches!(kind, Kind::TcpRoute | Kind::UdpRoute | Kind::BackendTrafficPolicy) {
+                let qualified = parts::qualified_name(&service.name, &service.name);
+                found.extend(self.get(&Name::new(&service.namespace, &qualified).key(kind)));
                 // The routes of further ports and their policies have a hyphen and a number after the name.
                 let before_digits = Name::new(&service.namespace, &format!("{}-0", service.name)).key(kind);
                 let after_digits = Name::new(&service.namespace, &format!("{}-:", service.name)).key(kind);
@@ -29,6 +31,11 @@ impl State {
         }
         found.retain(|object| parts::labelled_service(object).as_ref() == Some(service));
         found
+    }
+
+    /// The stored service that an object is a part of.
+    pub fn service_of(&self, object: &Object) -> Option<&Object> {
+        self.get(&parts::owner(object)?)
     }
 
     /// What messages call an object: its ExposedService if it is a part of one, and otherwise itself.
@@ -50,6 +57,41 @@ impl State {
             parts::set_owner(&mut object, Some(service.meta()));
         }
         object
+    }
+
+    /// Refuses a command that deletes a part without its service. The API does not propose one, but the object may have become a part
+    /// since. A write of a part needs no such check, because it names the version that it replaces.
+    pub(super) fn check_deleted_parts(&self, command: &Command) -> Result<(), Refusal> {
+        if self.level < level::READ_ONLY_PARTS {
+            return Ok(());
+        }
+        let mut writes = Writes::default();
+        writes.add(command);
+        for key in writes.deleted_parts {
+            let Some(part) = self.get(key) else { continue };
+            if self
+                .service_of(part)
+                .is_some_and(|service| !writes.services.contains(&service.key()))
+            {
+                return Err(Refusal::Conflict {
+                    key: key.clone(),
+                    expected: None,
+                    actual: part.meta().resource_version,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes plain objects of the parts that have outlived their service, so that exports and prunes see them. At level 12, a delete
+    /// that raced with a change could leave one.
+    pub(super) fn release_parts_without_service(&mut self, batch: &mut Batch) {
+        let objects = parts::KINDS.into_iter().flat_map(|kind| self.list(kind, None, None));
+        let left = objects.filter(|object| parts::owner(object).is_some() && self.service_of(object).is_none());
+        for mut object in Vec::from_iter(left.cloned()) {
+            parts::set_owner(&mut object, None);
+            self.put(batch, object);
+        }
     }
 
     /// Stores services for parts that exist. It bypasses quotas, because it adds nothing that their users have not written.
@@ -82,5 +124,29 @@ impl State {
             expected: None,
             actual: 0,
         })
+    }
+}
+
+/// The services that a command writes or deletes, and the objects of the parts' kinds that it deletes.
+#[derive(Default)]
+struct Writes<'a> {
+    services: BTreeSet<ObjectKey>,
+    deleted_parts: Vec<&'a ObjectKey>,
+}
+
+impl<'a> Writes<'a> {
+    fn add(&mut self, command: &'a Command) {
+        match command {
+            Command::Authored { command, .. } | Command::Provisional { command, .. } => self.add(command),
+            Command::Together(commands) => commands.iter().for_each(|command| self.add(command)),
+            Command::Replace { object, .. } if object.kind() == Kind::ExposedService => {
+                self.services.insert(object.key());
+            }
+            Command::Delete { key, .. } if key.kind == Kind::ExposedService => {
+                self.services.insert(key.clone());
+            }
+            Command::Delete { key, .. } if parts::KINDS.contains(&key.kind) => self.deleted_parts.push(key),
+            _ => {}
+        }
     }
 }

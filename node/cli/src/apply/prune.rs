@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use guideway_client::{self as client, Client, RequestError};
-use guideway_resources::{Kind, parts};
+use guideway_resources::Kind;
 use serde_json::Value;
 
 use crate::configuration::{self, Class, Entry, Scope};
@@ -15,20 +15,17 @@ pub(super) async fn obsolete(
     scope: Scope<'_>,
 ) -> Result<Vec<Value>, RequestError> {
     let wanted: BTreeSet<(Kind, [&str; 2])> = objects.iter().filter_map(|object| key(object, scope)).collect();
-    // The API deletes the parts that a service in the files no longer has.
-    let services = objects.iter().filter(|object| object["kind"] == "ExposedService");
-    let services = BTreeSet::from_iter(services.filter_map(|service| names(service, scope)));
-    let in_parts = BTreeSet::from_iter(objects.iter().filter_map(|object| service_of_part(object, scope)));
     let is_obsolete = |entry: &Entry| {
-        let is_configuration = match (entry.kind, entry.service()) {
-            (Kind::ExposedService, _) if in_parts.contains(&entry.name()) => false,
-            (_, Some(service)) if services.contains(&service) => false,
-            (_, Some(service)) if entry.class == Class::Part => in_parts.contains(&service),
-            _ => entry.class == Class::Configuration,
-        };
-        is_configuration && !entry.is_permanent() && !wanted.contains(&(entry.kind, entry.name()))
+        // A service in the files takes over the plain objects that have its label.
+        let is_taken_over = entry
+            .service()
+            .is_some_and(|service| wanted.contains(&(Kind::ExposedService, service)));
+        entry.class == Class::Configuration
+            && !is_taken_over
+            && !entry.is_permanent()
+            && !wanted.contains(&(entry.kind, entry.name()))
     };
-    let (mut obsolete, kept): (Vec<Entry>, Vec<Entry>) = configuration::read(client, scope, !in_parts.is_empty())
+    let (mut obsolete, kept): (Vec<Entry>, Vec<Entry>) = configuration::read(client, scope)
         .await?
         .into_iter()
         .partition(is_obsolete);
@@ -39,16 +36,10 @@ pub(super) async fn obsolete(
     };
     client::warn(configuration::unreadable_warning(kept.iter().filter(is_of_team)).as_slice());
     // Deleting a Namespace deletes its contents.
-    let kept = Vec::from_iter(
-        kept.iter()
-            .filter(|entry| !matches!(entry.class, Class::Derived | Class::Part)),
-    );
+    let kept = Vec::from_iter(kept.iter().filter(|entry| entry.class != Class::Derived));
     let is_unreadable = kept.iter().any(|entry| entry.class == Class::Unreadable);
-    let in_use = BTreeSet::from_iter(
-        (kept.iter().map(|entry| entry.name()[0]))
-            .chain(wanted.iter().map(|(_, name)| name[0]))
-            .chain(services.iter().map(|name| name[0])),
-    );
+    let in_use =
+        BTreeSet::from_iter((kept.iter().map(|entry| entry.name()[0])).chain(wanted.iter().map(|(_, name)| name[0])));
     let stays =
         |entry: &mut Entry| entry.kind == Kind::Namespace && (is_unreadable || in_use.contains(entry.name()[1]));
     let warning = |entry: Entry| {
@@ -69,13 +60,6 @@ fn key<'a>(object: &'a Value, scope: Scope<'a>) -> Option<(Kind, [&'a str; 2])> 
     let kind = Kind::by_name(group, object["kind"].as_str()?)?;
     let [namespace, name] = names(object, scope)?;
     Some((kind, [if kind.info().namespaced { namespace } else { "" }, name]))
-}
-
-/// The namespace and the name of the service that a manifest is a part of. Older exports have a service in that form.
-fn service_of_part<'a>(object: &'a Value, scope: Scope<'a>) -> Option<[&'a str; 2]> {
-    let (kind, [namespace, name]) = key(object, scope)?;
-    let service = object["metadata"]["labels"][parts::LABEL].as_str()?;
-    parts::can_be_named(service, kind, name).then_some([namespace, service])
 }
 
 /// The namespace and the name of a manifest.

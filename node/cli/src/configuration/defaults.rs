@@ -15,7 +15,7 @@ type Field = (String, String);
 type Groups = BTreeMap<(Reverse<usize>, String), Vec<Field>>;
 
 /// Uses an older API version for an object that is valid only in that.
-pub(super) fn remove(kind: Kind, manifest: &Value) -> Value {
+pub(crate) fn remove(kind: Kind, manifest: &Value) -> Value {
     let info = kind.info();
     let mut versions = std::iter::once(&info.version).chain(info.accepted_versions);
     let valid = versions.find_map(|version| {

@@ -58,7 +58,7 @@ pub(super) async fn undrain(client: &Client, node: &str) -> Result<Option<Vec<St
     match drains.is_empty() {
         true => Ok(None),
         false => Ok(Some(
-            delete_all(client, &Vec::from_iter(drains.iter().map(reference)), false).await?,
+            delete_all(client, &Vec::from_iter(drains.iter().map(reference)), "").await?,
         )),
     }
 }

@@ -5,10 +5,11 @@ use guideway_client::change_set::Applied;
 use guideway_client::{Client, RequestError};
 use guideway_expose::{Error, Naming};
 use guideway_resources::object::FieldValidation;
-use guideway_resources::resource::ExposedServiceSpec;
+use guideway_resources::resource::{ExposedService, ExposedServiceSpec};
 use guideway_resources::{Kind, Object};
 use guideway_wire::exposed_service::ServiceBody;
 use guideway_wire::object_head::ObjectHead;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{ExposeArgs, ExposeError};
@@ -18,26 +19,28 @@ pub(super) struct Written {
     pub(super) applied: Applied,
     pub(super) removed_endpoints: Vec<String>,
     pub(super) advice: Vec<String>,
-    /// Only of a dry run.
+    /// Where clients connect.
+    pub(super) addresses: Vec<String>,
+    /// The manifests of the service's parts.
     pub(super) manifests: Vec<Value>,
 }
 
 impl Written {
-    /// The first object of a kind that the service has.
+    /// The first part of a kind.
     pub(super) fn object(&self, kind: &str) -> Option<&Value> {
-        let kept = self.applied.objects().filter(|(result, _)| result != "deleted");
-        kept.map(|(_, object)| object)
-            .find(|object| ObjectHead::of(object).kind == kind)
+        self.manifests.iter().find(|part| part["kind"] == kind)
     }
 
     /// What the write did to the service: `created`, `configured` or `unchanged`.
     pub(super) fn result(&self) -> &'static str {
+        // A node of 0.7.0 lists the parts in place of the service.
+        let stands_for_service = |object: &Value| object["kind"] == "ExposedService" || object["kind"] == "Gateway";
         let mut results = self.applied.objects();
-        if results.any(|(result, part)| result == "created" && ObjectHead::of(part).kind == "Gateway") {
+        if results.any(|(result, object)| result == "created" && stands_for_service(object)) {
             return "created";
         }
-        let changes_part = self.applied.objects().any(|(result, _)| result != "unchanged");
-        match changes_part || self.applied.status.revision.is_some() {
+        let is_changed = self.applied.objects().any(|(result, _)| result != "unchanged");
+        match is_changed || self.applied.status.revision.is_some() {
             true => "configured",
             false => "unchanged",
         }
@@ -124,7 +127,8 @@ pub(super) async fn send(client: &Client, args: &ExposeArgs, dry_run: bool) -> R
     );
     let response = client.merge_patch(&path, &json!({ "spec": spec(args) })).await;
     let (service, warnings) = response.map_err(refusal)?;
-    let ServiceBody { status, .. } = serde_json::from_value(service).map_err(RequestError::from)?;
+    let ServiceBody { status, .. } = ServiceBody::deserialize(&service).map_err(RequestError::from)?;
+    let stored = ExposedService::deserialize(&service).map_err(RequestError::from)?;
     Ok(Written {
         applied: Applied {
             status: status.change.unwrap_or_default(),
@@ -132,17 +136,13 @@ pub(super) async fn send(client: &Client, args: &ExposeArgs, dry_run: bool) -> R
         },
         removed_endpoints: status.removed_endpoints,
         advice: status.advice,
-        manifests: status.manifests.into_iter().map(|object| object.0).collect(),
+        addresses: status.addresses,
+        manifests: parts(&stored)?,
     })
 }
 
 /// The manifests of the parts of a new service.
 pub(super) fn manifests(args: &ExposeArgs) -> Result<Vec<Value>, ExposeError> {
-    let invalid = |error: Error| {
-        ExposeError::Usage(in_flags(
-            error.into_causes().iter().map(|cause| (&cause.field, &cause.message)),
-        ))
-    };
     let nothing = ExposedServiceSpec::default();
     let spec = guideway_expose::patch(&args.name, &nothing, &spec(args), Naming::Flags).map_err(invalid)?;
     let metadata = json!({"name": args.name, "namespace": args.namespace});
@@ -151,9 +151,19 @@ pub(super) fn manifests(args: &ExposeArgs) -> Result<Vec<Value>, ExposeError> {
     let Object::ExposedService(service) = decoded.map_err(Error::InvalidParts).map_err(invalid)?.object else {
         return Ok(Vec::new());
     };
-    let expansion = guideway_expose::expand(&service, Naming::Flags).map_err(invalid)?;
+    let manifests = parts(&service)?;
     guideway_expose::admit(&service, None, Naming::Flags).map_err(invalid)?;
-    Ok(expansion.parts.into_iter().map(|part| part.manifest).collect())
+    Ok(manifests)
+}
+
+fn parts(service: &ExposedService) -> Result<Vec<Value>, ExposeError> {
+    let expansion = guideway_expose::expand(service, Naming::Flags).map_err(invalid)?;
+    Ok(expansion.parts.iter().map(guideway_expose::manifest).collect())
+}
+
+fn invalid(error: Error) -> ExposeError {
+    let causes = error.into_causes();
+    ExposeError::Usage(in_flags(causes.iter().map(|cause| (&cause.field, &cause.message))))
 }
 
 fn refusal(error: RequestError) -> ExposeError {

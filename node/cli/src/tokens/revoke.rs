@@ -35,7 +35,7 @@ async fn together(client: &Client, ids: &[String]) -> Result<Revoked, RequestErr
         revoked.push(id.clone());
     }
     if !references.is_empty() {
-        client::warn(&delete_all(client, &references, false).await?);
+        client::warn(&delete_all(client, &references, "").await?);
     }
     Ok((revoked, missing))
 }

@@ -5,6 +5,8 @@
 //! or after [`QUIET_SECONDS`] without an occurrence. The gap prevents flapping. A cause with a 100% threshold clears on
 //! the first success.
 //!
+//! A change of a service may have corrected the cause, so its pairs then start again from their present counters.
+//!
 //! A refused datagram of a one-way flow is the exception. Its sender cannot notice the loss, and the flow moves at
 //! once, so there may be no second one. It is raised immediately, and clears only after [`QUIET_SECONDS`].
 
@@ -38,6 +40,8 @@ struct RouteState {
     /// Net sessions admitted while a limit was refusing others.
     admitted: Window<u64>,
     found: BTreeMap<Cause, ActiveDiagnosis>,
+    /// The generation of its service when the window started.
+    generation: Option<i64>,
 }
 
 /// An active diagnosis.
@@ -105,6 +109,17 @@ impl Detector {
         }
     }
 
+    /// Forgets the failures of each pair whose service has another generation than at the last call.
+    pub(super) fn follow_changes(&mut self, now: u64, generation_of: impl Fn(&Subject) -> Option<i64>) {
+        for (subject, route_state) in &mut self.subjects {
+            let generation = generation_of(subject);
+            let earlier = std::mem::replace(&mut route_state.generation, generation);
+            if earlier.is_some() && earlier != generation {
+                route_state.restart(now);
+            }
+        }
+    }
+
     /// The active diagnoses, in order.
     pub(super) fn findings(&self) -> BTreeMap<Subject, Vec<Finding>> {
         let found = self
@@ -127,7 +142,16 @@ impl RouteState {
             earlier_requests: [0; 2],
             admitted: Window::starting(now.saturating_sub(1), 0),
             found: BTreeMap::new(),
+            generation: None,
         }
+    }
+
+    /// Forgets all that has been counted so far.
+    fn restart(&mut self, now: u64) {
+        self.window = Window::starting(now, self.window.last);
+        self.admitted = Window::starting(now, self.admitted.last);
+        self.earlier_requests = [requests(&self.window.last); 2];
+        self.found.clear();
     }
 
     fn sample(&mut self, now: u64, counts: &Counts, no_ports_count: u64) {

@@ -15,7 +15,7 @@ pub(super) fn add(state: &State, steps: &mut Vec<Step>) -> Vec<String> {
     let deletions = proposed.iter().filter(|step| step.written().is_none());
     let mut deleted = Vec::from_iter(deletions.filter_map(|step| state.get(&step.key())));
     let gateways = deleted.iter().filter(|object| object.kind() == Kind::Gateway);
-    let services = BTreeSet::from_iter(gateways.filter_map(|gateway| parts::labelled_service(gateway)));
+    let services = BTreeSet::from_iter(gateways.filter_map(|gateway| parts::owner(gateway)));
     if services.is_empty() {
         return Vec::new();
     }

@@ -3,60 +3,73 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use guideway_expose::{MANAGER, has_no_settings};
+use guideway_expose::{Expansion, QUALIFIED_PARTS, has_no_settings};
 use guideway_resources::meta::ObjectMeta;
-use guideway_resources::name::Name;
 use guideway_resources::object::spec_equal;
-use guideway_resources::parts::{self, IMPORT_LABEL, LABEL, NO_LOOPBACK, PREVIOUS_CERTIFICATE};
-use guideway_resources::resource::{ExposedService, Gateway};
-use guideway_resources::validation::{Cause, CauseReason};
-use guideway_resources::{Kind, Object, ObjectKey};
-use guideway_state::{Command, State};
-use guideway_status::condition::enumerate;
-use guideway_status::index::target_key;
-use guideway_status::view::StateView;
+use guideway_resources::parts::{self, LABEL, NO_LOOPBACK};
+use guideway_resources::resource::ExposedService;
+use guideway_resources::{Kind, Object, ObjectKey, level};
+use guideway_state::{Command, Refusal};
 use guideway_wire::change_set::ApplyResult;
 
-use super::{Planner, Role, delete, named, put};
+use super::{Planner, Role, carried_over, delete, put};
 use crate::auth::authorization;
-use crate::catalog::{Resource, Verb};
+use crate::catalog::Verb;
+use crate::http::errors::refused;
 use crate::http::status::Status;
-use crate::rest::managed_fields;
+use crate::request::target::Target;
 use crate::rest::services::{self, as_service};
+
+/// The write to a service that the writes to its parts follow.
+struct ServiceWrite {
+    /// Its place in the list.
+    place: usize,
+    service: Arc<ExposedService>,
+    request: Target,
+    /// Whether a role grants it on `exposedservices`. Otherwise each part that changes needs its own permission.
+    is_granted: bool,
+}
 
 impl Planner<'_> {
     /// Makes the parts equal the expansion of the service that is written at `place`.
-    pub(super) fn write_service(&mut self, key: &ObjectKey, place: usize) -> Result<(), Status> {
-        let Some(service) = self.requested[place].written().and_then(as_service).cloned() else {
-            return Ok(());
-        };
-        let naming = self.options.naming;
-        let invalid = |error| services::refusal(&key.name, error);
-        let expansion = guideway_expose::expand(&service, naming).map_err(invalid)?;
-        let stored = self.state.parts_of(key);
+    pub(super) fn write_service(&mut self, place: usize, mut service: Arc<ExposedService>) -> Result<(), Status> {
+        let state = self.state;
+        let key = self.requested[place].key();
+        let expansion = self.expand_with_free_names(&mut service)?;
+        let stored = state.parts_of(&key);
         if !self.is_rollback {
-            let imported = self.imported.iter().filter(|object| object.name == key.name);
-            let stored = Vec::from_iter(
-                imported
-                    .filter_map(|object| self.state.get(object))
-                    .chain(stored.iter().copied()),
-            );
-            guideway_expose::admit(&service, self.service_before(key).as_deref(), naming).map_err(invalid)?;
-            check_address_pool(self.state, &service)?;
-            let wanted = Vec::from_iter(expansion.parts.iter().map(|part| &part.object));
-            self.check_policies_stay(key, &stored, &wanted)?;
+            self.admit(&service, &stored, &expansion.parts)?;
         }
-        let owner = self.prepare_service(key, place);
-        let step = &self.requested[place];
+        let step = &mut self.requested[place];
         self.warnings
             .extend(expansion.warnings.iter().map(|text| step.labelled(text)));
-        let wanted = BTreeSet::from_iter(expansion.parts.iter().map(|part| part.object.key()));
-        for part in expansion.parts {
-            self.write_part(place, &service, owner.as_ref(), part)?;
+        services::outdate_last_applied(&mut service);
+        if let Some(written) = step.written_mut() {
+            *written = Arc::clone(&service).into();
+        }
+        let mut owner = service.metadata.clone();
+        let verbs: &[Verb] = match &step.command {
+            Command::Create { uid, .. } => {
+                owner.uid = uid.clone();
+                &[Verb::Create]
+            }
+            _ => {
+                owner.uid = state
+                    .get(&key)
+                    .map(|stored| stored.meta().uid.clone())
+                    .unwrap_or_default();
+                &[Verb::Patch, Verb::Update]
+            }
+        };
+        let write = self.service_write(place, service, verbs);
+        let wanted = BTreeSet::from_iter(expansion.parts.iter().map(Object::key));
+        for part in carried_over::add(state, &write.service, expansion.parts) {
+            self.write_part(&write, &owner, part)?;
         }
         for obsolete in stored.into_iter().filter(|part| !wanted.contains(&part.key())) {
-            self.delete_part(place, &service, obsolete)?;
+            self.delete_part(&write, obsolete)?;
         }
+        self.claimed.extend(wanted);
         let mut steps = self.derived.get(&place).into_iter().flatten();
         let changes_part = steps.any(|step| step.result != ApplyResult::Unchanged);
         let step = &mut self.requested[place];
@@ -66,69 +79,94 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// The metadata of the service that is written at `place`, as the owner of its parts.
-    pub(super) fn prepare_service(&self, key: &ObjectKey, place: usize) -> Option<ObjectMeta> {
-        let (state, step) = (self.state, &self.requested[place]);
-        let uid = match &step.command {
-            Command::Create { uid, .. } => uid,
-            _ => &state.get(key)?.meta().uid,
-        };
-        Some(ObjectMeta {
-            uid: uid.clone(),
-            ..named(key).metadata
-        })
+    fn service_write(&self, place: usize, service: Arc<ExposedService>, verbs: &[Verb]) -> ServiceWrite {
+        let request = self.requested[place].target.of(&self.requested[place].key());
+        ServiceWrite {
+            place,
+            service,
+            is_granted: authorization::is_granted_on_service(self.state, &request, verbs),
+            request,
+        }
     }
 
-    fn write_part(
-        &mut self,
-        place: usize,
-        service: &Arc<ExposedService>,
-        owner: Option<&ObjectMeta>,
-        part: guideway_expose::Part,
-    ) -> Result<(), Status> {
-        let (state, mut object) = (self.state, part.object);
-        let key = object.key();
+    /// Expands a service. A part whose usual name another service has gets its qualified name, which the service then records.
+    fn expand_with_free_names(&self, service: &mut Arc<ExposedService>) -> Result<Expansion, Status> {
+        let expand = |service: &ExposedService| {
+            let expansion = guideway_expose::expand(service, self.options.naming);
+            expansion.map_err(|error| services::refusal(&service.metadata.name, error))
+        };
+        let mut expansion = expand(service)?;
+        let name = service.metadata.name.clone();
+        let is_taken = |part: &ObjectKey| {
+            let holder = self.state.get(part).and_then(|stored| self.state.service_of(stored));
+            self.claimed.contains(part) || holder.is_some_and(|holder| holder.meta().name != name)
+        };
+        let mut has_new_names = false;
+        for part in expansion.parts.iter().map(Object::key).filter(is_taken) {
+            has_new_names |= guideway_expose::qualify_part(&mut Arc::make_mut(service).metadata, part.kind, &part.name);
+        }
+        if service.metadata.annotations.contains_key(QUALIFIED_PARTS) && self.state.level() < level::READ_ONLY_PARTS {
+            return Err(refused(Refusal::LevelTooLow {
+                needed: level::READ_ONLY_PARTS,
+                level: self.state.level(),
+            }));
+        }
+        if has_new_names {
+            expansion = expand(service)?;
+        }
+        Ok(expansion)
+    }
+
+    fn write_part(&mut self, write: &ServiceWrite, owner: &ObjectMeta, mut part: Object) -> Result<(), Status> {
+        let state = self.state;
+        let key = part.key();
         let stored = state.get(&key);
-        self.claim_name(&key, &service.metadata.name)?;
-        if let Some(stored) = stored {
-            keep_additions(&mut object, stored);
-            keep_certificate(state, &mut object, stored, service.spec.acme);
-        }
-        if key.kind == Kind::Gateway {
-            self.keep_imported_addresses(&mut object);
-        }
-        parts::set_owner(&mut object, owner);
-        let mut command = put(state, object);
-        let request = self.requested[place].target.clone();
-        authorization::restrict_endpoints(state, &request, &mut command)?;
+        self.claim_name(&key, &owner.name)?;
+        parts::set_owner(&mut part, Some(owner));
+        let mut command = put(state, part);
+        authorization::restrict_endpoints(state, &write.request, &mut command)?;
         let (Command::Create { object, .. } | Command::Replace { object, .. }) = &mut command else {
             return Ok(());
         };
         if key.kind == Kind::Backend {
-            self.copy_restricted_names(place, object.meta());
+            self.copy_restricted_names(write.place, object.meta());
         }
         let same = stored
             .filter(|stored| spec_equal(stored, object) && stored.meta().annotations == object.meta().annotations);
         match same {
             Some(stored) if stored.meta().owner_references == object.meta().owner_references => {
-                stored.clone_into(object)
+                stored.clone_into(object);
             }
-            Some(_) => managed_fields::set_applied(object, part.manifest, MANAGER)?,
+            Some(_) => {}
             None => {
-                let target = request.of(&key);
-                if stored.is_none() {
-                    authorization::check_in(state, &target, Verb::Create.as_str(), "")?;
-                } else {
-                    authorization::check_in(state, &target, Verb::Patch.as_str(), &key.name)?;
-                }
-                authorization::check_grant(state, &request, object)?;
-                managed_fields::set_applied(object, part.manifest, MANAGER)?;
+                let verb = if stored.is_some() { Verb::Patch } else { Verb::Create };
+                self.authorize(write, &key, verb)?;
+                authorization::check_grant(state, &write.request, object)?;
+                // No client manages a field of a part.
+                object.meta_mut().managed_fields.clear();
             }
         }
-        let step = self.derive(place, command, Role::Part(Arc::clone(service)));
+        let step = self.derive(write.place, command, Role::Part(Arc::clone(&write.service)));
         // The version of a service covers its parts.
         step.is_proposed = step.result != ApplyResult::Unchanged;
         Ok(())
+    }
+
+    fn authorize(&self, write: &ServiceWrite, part: &ObjectKey, verb: Verb) -> Result<(), Status> {
+        // A rule on a service does not cover a plain object that it would take over.
+        let is_plain = self
+            .state
+            .get(part)
+            .is_some_and(|stored| self.state.service_of(stored).is_none());
+        if write.is_granted && !is_plain {
+            return Ok(());
+        }
+        let verb_on_service = match self.requested[write.place].result {
+            ApplyResult::Created => Verb::Create,
+            ApplyResult::Deleted => Verb::Delete,
+            ApplyResult::Configured | ApplyResult::Unchanged => Verb::Patch,
+        };
+        authorization::check_part(self.state, (&write.request, verb_on_service), (part, verb))
     }
 
     /// Fails if another object has the name of a part. One that the caller deletes is taken over instead, so that its sessions stay.
@@ -141,7 +179,8 @@ impl Planner<'_> {
             }
             None if self.state.get(part).is_none_or(is_own) => Ok(()),
             _ => Err(Status::collision(format!(
-                "{}/{} exists and is not part of an exposed service; choose another name, or change that object itself",
+                "{}/{} exists and is not part of an exposed service; choose another name, change that object itself, or delete it \
+                 in the same change, as `guideway apply --prune` does",
                 part.kind.info().singular,
                 part.name
             ))),
@@ -159,156 +198,38 @@ impl Planner<'_> {
         }
     }
 
-    /// Deletes the parts of the service whose deletion is at `place`. Those that the caller writes too become plain objects.
-    pub(super) fn delete_service(&mut self, key: &ObjectKey, place: usize) -> Result<(), Status> {
-        self.release_parts(key, place)
-    }
-
-    /// Deletes the parts of a service that goes, or with the option `orphans` leaves them as plain objects.
-    pub(super) fn release_parts(&mut self, key: &ObjectKey, place: usize) -> Result<(), Status> {
-        let service = self.service_before(key).unwrap_or_else(|| Arc::new(named(key)));
-        for part in self.state.parts_of(key) {
+    /// Deletes the parts of the service whose deletion is at `place`, or with the option `orphans` leaves them as plain objects.
+    pub(super) fn delete_service(&mut self, place: usize) -> Result<(), Status> {
+        let state = self.state;
+        let key = self.requested[place].key();
+        let Some(service) = state.get(&key).and_then(as_service) else {
+            return Err(refused(Refusal::NotFound(key)));
+        };
+        let write = self.service_write(place, Arc::clone(service), &[Verb::Delete]);
+        for part in state.parts_of(&key) {
             if !self.options.orphans {
-                self.delete_part(place, &service, part)?;
+                self.delete_part(&write, part)?;
             } else if self.request_for(&part.key()).is_none() {
-                let target = self.requested[place].target.of(&part.key());
-                authorization::check_in(self.state, &target, Verb::Patch.as_str(), &part.meta().name)?;
+                self.authorize(&write, &part.key(), Verb::Patch)?;
                 let mut plain = part.clone();
                 parts::set_owner(&mut plain, None);
                 plain.meta_mut().labels.remove(LABEL);
-                self.derive(place, put(self.state, plain), Role::Part(Arc::clone(&service)));
+                self.derive(place, put(state, plain), Role::Part(Arc::clone(service)));
             }
         }
         Ok(())
     }
 
     /// Deletes a part, unless the caller writes or deletes it.
-    fn delete_part(&mut self, place: usize, service: &Arc<ExposedService>, part: &Object) -> Result<(), Status> {
+    fn delete_part(&mut self, write: &ServiceWrite, part: &Object) -> Result<(), Status> {
         let key = part.key();
         if self.request_for(&key).is_some() {
             return Ok(());
         }
         if !has_no_settings(part) {
-            let target = self.requested[place].target.of(&key);
-            authorization::check_in(self.state, &target, Verb::Delete.as_str(), &key.name)?;
+            self.authorize(write, &key, Verb::Delete)?;
         }
-        self.derive(place, delete(part), Role::Part(Arc::clone(service)));
+        self.derive(write.place, delete(part), Role::Part(Arc::clone(&write.service)));
         Ok(())
     }
-
-    /// Refuses to replace a listener or a route that a separate policy names, because its successor would lack that policy.
-    pub(super) fn check_policies_stay(
-        &self,
-        key: &ObjectKey,
-        before: &[&Object],
-        after: &[&Object],
-    ) -> Result<(), Status> {
-        let (before, after) = (attachment_points(before), attachment_points(after));
-        for (object, section) in before.difference(&after) {
-            let is_alike = |(_, other): &&(ObjectKey, Option<String>)| other.is_some() == section.is_some();
-            let Some((successor, new_section)) = after.difference(&before).find(is_alike) else {
-                continue;
-            };
-            let Some(policy) = self.separate_policy(object, section.as_ref()) else {
-                continue;
-            };
-            let (old, new) = match (section, new_section) {
-                (Some(old), Some(new)) => (format!("listener {old:?}"), format!("listener {new:?}")),
-                _ => (object.to_string(), successor.to_string()),
-            };
-            return Err(Status::collision(format!(
-                "exposedservice/{}: {policy} applies to {old}, and would not apply to {new}, which replaces it; change the \
-                 policy's targetRefs in the same `guideway apply`, or delete the policy",
-                key.name
-            )));
-        }
-        Ok(())
-    }
-
-    /// A policy for exactly this object or listener that is no part, and that the caller leaves as it is.
-    fn separate_policy(&self, object: &ObjectKey, section: Option<&String>) -> Option<ObjectKey> {
-        let policies = StateView::index(self.state).policies_of_target.iter_of(object);
-        let mut policies = policies.filter_map(|policy| self.state.get(&policy.key));
-        let applies = |policy: &&Object| {
-            let mut targets = policy.as_policy().into_iter().flat_map(|policy| policy.targets);
-            let names_it = targets.any(|target| {
-                target_key(target, &object.namespace).as_ref() == Some(object)
-                    && target.section_name.as_ref() == section
-            });
-            names_it && parts::labelled_service(policy).is_none() && self.request_for(&policy.key()).is_none()
-        };
-        policies.find(applies).map(Object::key)
-    }
-}
-
-/// The routes and listeners among some parts.
-fn attachment_points(parts: &[&Object]) -> BTreeSet<(ObjectKey, Option<String>)> {
-    let mut points = BTreeSet::new();
-    for part in parts {
-        if let Object::Gateway(gateway) = part {
-            let listeners = gateway.spec.listeners.iter();
-            points.extend(listeners.map(|listener| (part.key(), Some(listener.name.clone()))));
-        } else if part.as_route().is_some() {
-            points.insert((part.key(), None));
-        }
-    }
-    points
-}
-
-/// Keeps what was added to a stored part and does not configure it: its metadata, and a request to renew a certificate.
-fn keep_additions(part: &mut Object, stored: &Object) {
-    let expanded = std::mem::replace(part.meta_mut(), stored.meta().clone());
-    let meta = part.meta_mut();
-    meta.annotations.remove(NO_LOOPBACK);
-    meta.annotations.remove(Gateway::IPV4_ONLY);
-    meta.labels.remove(IMPORT_LABEL);
-    meta.labels.extend(expanded.labels);
-    meta.annotations.extend(expanded.annotations);
-    if let (Object::AcmeCertificate(certificate), Object::AcmeCertificate(stored)) = (part, stored) {
-        Arc::make_mut(certificate).spec.renew_at = stored.spec.renew_at;
-    }
-}
-
-/// Lets a Gateway that changes to ACME serve its earlier certificate until the order succeeds.
-fn keep_certificate(state: &State, part: &mut Object, stored: &Object, is_acme: bool) {
-    let secret_of = |object: &Object| {
-        let Object::Gateway(gateway) = object else { return None };
-        let mut references = gateway
-            .spec
-            .listeners
-            .iter()
-            .flat_map(|listener| &listener.tls)
-            .flat_map(|tls| &tls.certificate_refs);
-        Some(Name::new(&gateway.metadata.namespace, &references.next()?.name).key(Kind::Secret))
-    };
-    let (before, after) = (secret_of(stored), secret_of(part));
-    let annotations = &mut part.meta_mut().annotations;
-    if !is_acme || after.as_ref().is_none_or(|secret| state.get(secret).is_some()) {
-        annotations.remove(PREVIOUS_CERTIFICATE);
-    } else if let Some(before) = before.filter(|before| Some(before) != after.as_ref()) {
-        annotations.insert(PREVIOUS_CERTIFICATE.to_owned(), before.name);
-    }
-}
-
-/// Refuses to pick among address pools by their names: one may be public, and the other private.
-fn check_address_pool(state: &State, service: &ExposedService) -> Result<(), Status> {
-    let gateway = Name::of(&service.metadata).key(Kind::Gateway);
-    let has_any = matches!(state.get(&gateway), Some(Object::Gateway(stored)) if stored.spec.addresses.is_empty());
-    let joins = service.spec.is_site() && state.has_sites(&gateway.namespace);
-    if has_any || joins || !service.spec.addresses.is_empty() {
-        return Ok(());
-    }
-    let Some(pools) = state.tied_address_pools(&gateway) else {
-        return Ok(());
-    };
-    let cause = Cause {
-        field: "spec.addresses".to_owned(),
-        reason: CauseReason::FieldValueRequired,
-        message: format!(
-            "is required, because the IPAddressPools {} have the same priority; name one of them, or give one a priority",
-            enumerate(&pools, ", ")
-        ),
-    };
-    let resource = Resource::stored(Kind::ExposedService);
-    Err(Status::invalid(&resource, &gateway.name, vec![cause]))
 }

@@ -49,9 +49,9 @@ impl Generator<'_> {
         let stored = self.now.services.get(service);
         let annotation = stored.and_then(|stored| stored.metadata["annotations"][LAST_APPLIED].as_str());
         let earlier: Value = annotation.map_or(Value::Null, |text| serde_json::from_str(text).expect("JSON"));
-        let file = match self.random.chance(40) && !earlier.is_null() {
-            true => earlier["spec"].clone(),
-            false => self.file(service),
+        let file = match self.ledger.kubectl_files.get(service) {
+            Some(same) if self.random.chance(40) => same.clone(),
+            _ => self.file(service),
         };
         let mut body = manifest(service, &file);
         body["metadata"]["annotations"] = json!({ LAST_APPLIED: body.to_string() });

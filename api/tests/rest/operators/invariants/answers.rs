@@ -137,8 +137,8 @@ fn accepted_services_serve(step: &Step<'_>) -> Verdict {
             let detail = format!("{name}: {}", service.problems.join("; "));
             return violated(5, "an accepted change leaves its service down", detail);
         }
-        // The servers' replies need a floating address as their gateway.
-        let preserves = |spec: &Value| spec["preserveClientAddress"] == true;
+        // The servers' replies need an address as their gateway that is the service's own.
+        let preserves = |spec: &Value| spec["preserveClientAddress"] == true && spec["addresses"].is_null();
         let has_pool = step.after.state.list(Kind::IpAddressPool, None, None).next().is_some();
         if preserves(&service.spec) && !step.before.spec(name).is_some_and(preserves) && !has_pool {
             return violated(

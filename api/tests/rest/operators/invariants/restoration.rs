@@ -3,12 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use guideway_resources::Kind;
 use serde_json::{Value, json};
 
 use super::{Check, Step, Verdict, violated};
 use crate::rest::operators::cluster::Cluster;
 use crate::rest::operators::export::export;
-use crate::rest::operators::ledger::AtDeadline;
+use crate::rest::operators::ledger::{AtDeadline, Ledger};
 use crate::rest::operators::reach::ServiceName;
 use crate::rest::operators::request::{Intent, Request, User};
 use crate::rest::operators::snapshot::{Service, Snapshot, name_of};
@@ -108,7 +109,7 @@ fn exports_change_nothing(step: &Step<'_>) -> Verdict {
 }
 
 /// Applies an export to an empty cluster. Unless addresses are checked, each service in it names those that it has.
-pub(crate) async fn rebuild(cluster: &Cluster, now: &Snapshot, checks_addresses: bool) -> Verdict {
+pub(crate) async fn rebuild(cluster: &Cluster, now: &Snapshot, ledger: &Ledger, checks_addresses: bool) -> Verdict {
     let mut objects = export(cluster, now).await;
     for object in objects.iter_mut().filter(|object| object["kind"] == "ExposedService") {
         let service = &now.services[&name_of(object)];
@@ -124,7 +125,11 @@ pub(crate) async fn rebuild(cluster: &Cluster, now: &Snapshot, checks_addresses:
     );
     // Which of two rivals serves depends on their age, and an export does not have that.
     let is_sound = now.services.values().all(Service::is_sound) && now.orphans().next().is_none();
-    if !is_sound {
+    // A file cannot name the nodes' own addresses, so a service on them may get an address from a pool.
+    let has_pool = now.state.list(Kind::IpAddressPool, None, None).next().is_some();
+    let may_move = !checks_addresses && has_pool && now.services.values().any(|service| service.addresses.is_empty());
+    // What needed the option when it was written needs it again.
+    if !is_sound || may_move || !ledger.forced.is_empty() {
         request = request.with("ignoreProblems=true");
     }
     let empty = Cluster::empty();

@@ -14,8 +14,8 @@ use crate::history::{
     Action, Author, ObjectChange, Safeguards, Unconfirmed, is_generated, is_operation, rollback_rank,
 };
 use crate::outcome::Refusal;
-use crate::state::State;
 use crate::state::batch::Batch;
+use crate::state::{State, history};
 
 /// The author of a rollback at a deadline.
 const AUTHOR: &str = "system:rollback";
@@ -37,8 +37,10 @@ impl State {
         if has_deadline {
             self.check_reversible(&next, &own)?;
         }
-        next.record_revision(&own, author, None);
-        if let Some(revision) = next.history.get(self.history.latest() + 1).cloned() {
+        if let Some(mut revision) = next.record_revision(&own, author, None) {
+            if has_deadline && self.level >= level::READ_ONLY_PARTS {
+                revision = Arc::new(history::bounded(Arc::unwrap_or_clone(revision)));
+            }
             next.history.unconfirmed.add(&revision, safeguards);
             if has_deadline {
                 check_limits(&next.history.unconfirmed, &revision.author)?;
@@ -116,7 +118,10 @@ impl State {
         };
         self.history.unconfirmed.confirm(number);
         let changes = &mut Arc::make_mut(&mut pending.revision).changes;
-        let mut units = in_units(std::mem::take(changes));
+        let mut units = in_units(std::mem::take(changes), |change| match self.level {
+            level::READ_ONLY_PARTS.. => change.unit(self.get(&change.key)),
+            _ => change.subject(),
+        });
         for _ in 0..PASSES {
             pending.failure = None;
             units.retain(|unit| {
@@ -191,12 +196,12 @@ impl State {
 }
 
 /// The changes in the order of a rollback, with those of a service's parts beside that of the service.
-fn in_units(mut changes: Vec<ObjectChange>) -> Vec<Vec<ObjectChange>> {
+fn in_units(mut changes: Vec<ObjectChange>, unit_of: impl Fn(&ObjectChange) -> ObjectKey) -> Vec<Vec<ObjectChange>> {
     let rank = |change: &ObjectChange| rollback_rank(change.key.kind, change.before.is_none());
     changes.sort_by_key(rank);
     let mut parts = BTreeMap::<ObjectKey, Vec<ObjectChange>>::new();
-    for part in changes.extract_if(.., |change| change.part_of.is_some()) {
-        parts.entry(part.subject()).or_default().push(part);
+    for part in changes.extract_if(.., |change| unit_of(change) != change.key) {
+        parts.entry(unit_of(&part)).or_default().push(part);
     }
     let mut units = Vec::new();
     for change in changes {

@@ -11,9 +11,9 @@ const PASSES: usize = 4;
 
 /// The steps in an order that the state admits, found by applying them to a copy and deferring those that it refuses.
 pub(super) fn admissible(state: &State, mut pending: Vec<Step>) -> Vec<Step> {
-    pending.sort_by_key(|step| rollback_rank(step.key.kind, matches!(step.command, Command::Delete { .. })));
+    let mut ordered = Vec::from_iter(pending.extract_if(.., |step| !step.is_proposed));
+    pending.sort_by_cached_key(|step| rollback_rank(step.key().kind, step.written().is_none()));
     let mut copy = state.clone();
-    let mut ordered = Vec::with_capacity(pending.len());
     for _ in 0..PASSES {
         for step in std::mem::take(&mut pending) {
             let mut command = step.command.clone();
