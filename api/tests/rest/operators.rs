@@ -7,7 +7,7 @@
 //! | `generator`, `edits` | draw the requests, and the fields of services |
 //! | `cluster`, `snapshot`, `export` | the real API and state machine, and what is read from them |
 //! | `model`, `plan` | two answers to the question in `reach`: from the services' JSON, and from the compiled plan |
-//! | `invariants`, `ledger` | judge a step, and remember what earlier answers have promised |
+//! | `invariants`, `promises` | judge a step, and remember what earlier answers have promised |
 //! | `settings` | separate tests of the settings in force, with policies, Drains and Bans beside the services |
 //!
 //! docs/development/correctness.md has the environment variables.
@@ -18,9 +18,9 @@ mod edits;
 mod export;
 mod generator;
 mod invariants;
-mod ledger;
 mod model;
 mod plan;
+mod promises;
 mod random;
 mod reach;
 mod request;

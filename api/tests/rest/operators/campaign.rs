@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use super::generator::all_ways;
 use super::invariants::Rule;
 use super::request::Way;
-use super::run::{Failure, Options, Report, STEPS, Tally, play};
+use super::run::{Counts, Failure, Options, Report, STEPS, play};
 
 /// The seeds of `make test`, from 0 on.
 const FIXED_SEEDS: u64 = 12;
@@ -59,14 +59,14 @@ impl Campaign {
     pub(super) async fn run(self) {
         let start = Instant::now();
         let all_steps = Vec::from_iter(0..STEPS);
-        let mut tally = Tally::default();
+        let mut counts = Counts::default();
         let mut failures = BTreeMap::<Rule, Vec<Finding>>::new();
         let mut played = 0;
         while played < self.seeds && self.duration.is_none_or(|duration| start.elapsed() < duration) {
             let seed = self.first_seed + played;
             let report = self.play(seed, &all_steps).await;
             played += 1;
-            add(&mut tally, &report.tally);
+            add(&mut counts, &report.counts);
             for (rule, Failure { step, kind, .. }) in report.failures {
                 failures.entry(rule).or_default().push(Finding { step, seed, kind });
             }
@@ -78,14 +78,14 @@ impl Campaign {
             }
         }
         println!("{played} seeds from {} on, in {:.1?}", self.first_seed, start.elapsed());
-        println!("{}", summary(&tally));
+        println!("{}", summary(&counts));
         for (rule, found) in &mut failures {
             found.sort_unstable();
             println!("{}", self.describe(*rule, found).await);
         }
         assert!(failures.is_empty(), "the output has the history of each failure");
         if played >= FIXED_SEEDS {
-            assert_is_varied(&tally);
+            assert_is_varied(&counts);
         }
     }
 
@@ -149,35 +149,35 @@ fn variable(name: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{name} must be a number")))
 }
 
-fn add(total: &mut Tally, tally: &Tally) {
-    for (way, sent) in &tally.sent {
+fn add(total: &mut Counts, counts: &Counts) {
+    for (way, sent) in &counts.sent {
         *total.sent.entry(*way).or_default() += sent;
-        *total.accepted.entry(*way).or_default() += tally.accepted[way];
+        *total.accepted.entry(*way).or_default() += counts.accepted[way];
     }
-    total.overtaken += tally.overtaken;
-    total.rebuilds += tally.rebuilds;
+    total.overtaken += counts.overtaken;
+    total.rebuilds += counts.rebuilds;
 }
 
-fn summary(tally: &Tally) -> String {
-    let ways = tally
+fn summary(counts: &Counts) -> String {
+    let ways = counts
         .sent
         .iter()
-        .map(|(way, sent)| format!("{way:?} {}/{sent}", tally.accepted[way]));
+        .map(|(way, sent)| format!("{way:?} {}/{sent}", counts.accepted[way]));
     let ways = Vec::from_iter(ways).join(", ");
     format!(
         "accepted: {ways}; {} overtaken, {} rebuilds",
-        tally.overtaken, tally.rebuilds
+        counts.overtaken, counts.rebuilds
     )
 }
 
-fn assert_is_varied(tally: &Tally) {
-    assert!(tally.overtaken > 0 && tally.rebuilds > 0, "no race or no rebuild");
+fn assert_is_varied(counts: &Counts) {
+    assert!(counts.overtaken > 0 && counts.rebuilds > 0, "no race or no rebuild");
     for way in all_ways() {
-        let sent = *tally
+        let sent = *counts
             .sent
             .get(&way)
             .unwrap_or_else(|| panic!("no request is a {way:?}"));
-        let is_often_accepted = tally.accepted[&way] * 100 >= sent * LEAST_ACCEPTED_PERCENT;
+        let is_often_accepted = counts.accepted[&way] * 100 >= sent * LEAST_ACCEPTED_PERCENT;
         assert!(
             is_often_accepted || sent < LEAST_SAMPLE || way == Way::WritePart,
             "{way:?} is nearly always refused"

@@ -93,7 +93,7 @@ pub(super) fn weights(random: &mut Random, spec: &Value) -> Value {
     json!({"weights": { random.pick(&hosts): random.pick(&[0, 2, 3]) }})
 }
 
-/// What `guideway expose` sends for `--add`, `--remove` or `--reset`.
+/// The directive that `guideway expose` sends for `--add`, `--remove` or `--reset`.
 pub(super) fn directive(random: &mut Random, namespace: &str, spec: &Value) -> Value {
     let hosts = spec::hosts(&spec["endpoints"]);
     let mut resettable = Vec::from_iter(RESETTABLE.split_whitespace());

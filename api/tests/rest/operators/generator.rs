@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::cluster::{Cluster, NAMESPACES, Pools};
 use super::export::LAST_APPLIED;
-use super::ledger::Ledger;
+use super::promises::Promises;
 use super::random::Random;
 use super::reach::ServiceName;
 use super::request::{Intent, Request, User, Way};
@@ -40,7 +40,7 @@ const WAYS: [(usize, Way); 20] = [
     (2, Way::ApplyExport),
 ];
 
-/// What a seed fixes for its whole run. Seeds that favour a few ways find long sequences of them (swarm testing).
+/// The choices that a seed fixes for its whole run. Seeds that favour a few ways find long sequences of them (swarm testing).
 pub(super) struct Profile {
     pub(super) pools: Pools,
     ways: Vec<(usize, Way)>,
@@ -48,6 +48,8 @@ pub(super) struct Profile {
     percent_forced: usize,
     /// The service that gets the most requests.
     favourite: ServiceName,
+    /// Another of its namespace that gets many, so that the two meet.
+    second_favourite: ServiceName,
 }
 
 /// Composes one request from what its author can see now.
@@ -56,7 +58,7 @@ pub(super) struct Generator<'a> {
     pub(super) profile: &'a Profile,
     pub(super) cluster: &'a Cluster,
     pub(super) now: &'a Snapshot,
-    pub(super) ledger: &'a Ledger,
+    pub(super) promises: &'a Promises,
 }
 
 /// A request with its way in, and the service that it is about.
@@ -74,6 +76,7 @@ impl Profile {
             percent_of_sites: random.pick(&[10, 50, 90]),
             percent_forced: random.pick(&[0, 10, 40]),
             favourite: ServiceName::new("shop", random.pick(&["web", "web", "db"])),
+            second_favourite: ServiceName::new("shop", random.pick(&["web-8202", "web-8202", "dns"])),
         }
     }
 }
@@ -86,7 +89,7 @@ impl Generator<'_> {
     /// `rival` is the service of a request that this one races.
     pub(super) async fn draw(&mut self, rival: Option<&ServiceName>) -> Drawn {
         let mut way = self.random.weighted(&self.profile.ways);
-        let has_nothing_pending = matches!(way, Way::Confirm | Way::Deadline) && self.ledger.pending.is_empty();
+        let has_nothing_pending = matches!(way, Way::Confirm | Way::Deadline) && self.promises.pending.is_empty();
         if self.now.services.is_empty() || has_nothing_pending {
             way = self.random.pick(&[Way::Post, Way::Apply, Way::Expose]);
         }
@@ -124,6 +127,9 @@ impl Generator<'_> {
         let of_namespace = |namespace| SERVICE_NAMES.map(|name| ServiceName::new(namespace, name));
         let mut candidates = Vec::from_iter(NAMESPACES.into_iter().flat_map(of_namespace));
         self.random.shuffle(&mut candidates);
+        if self.random.chance(35) {
+            candidates.insert(0, self.profile.second_favourite.clone());
+        }
         if self.random.chance(45) {
             candidates.insert(0, self.profile.favourite.clone());
         }
@@ -157,11 +163,11 @@ impl Generator<'_> {
         let namespace = NAMESPACES.into_iter().find(|name| *name == service.namespace);
         let is_patch = matches!(way, Way::MergePatch | Way::Expose | Way::JsonPatch | Way::WritePart);
         let is_web = *service == ServiceName::new("shop", "web");
-        let stranger = User::Editor(self.random.pick(&NAMESPACES));
+        let other_team = User::Editor(self.random.pick(&NAMESPACES));
         self.random.weighted(&[
             (if way == Way::Confirm { 150 } else { 40 }, User::Admin),
             (50, User::Editor(namespace.expect("a namespace"))),
-            (3, stranger),
+            (3, other_team),
             (if is_patch { 12 } else { 2 }, User::Maintainer),
             (if is_web && is_patch { 15 } else { 1 }, User::WebOwner),
         ])

@@ -23,7 +23,7 @@ mod restrictions;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use super::ledger::Ledger;
+use super::promises::Promises;
 use super::reach::ServiceName;
 use super::request::{Answer, Intent, Request, Write};
 use super::snapshot::Snapshot;
@@ -41,7 +41,7 @@ pub(super) struct Step<'a> {
     pub(super) before: &'a Rc<Snapshot>,
     pub(super) after: &'a Rc<Snapshot>,
     /// As it was before the step.
-    pub(super) ledger: &'a Ledger,
+    pub(super) promises: &'a Promises,
     /// The request that has changed the cluster since this one was composed.
     pub(super) rival: Option<&'a Rival>,
     /// Whether the rules about addresses and names apply.
@@ -126,10 +126,10 @@ impl Step<'_> {
                 }
                 named
             }
-            Intent::Deadline(revision) => self.ledger.pending[revision].keys().cloned().collect(),
+            Intent::Deadline(revision) => self.promises.pending[revision].keys().cloned().collect(),
             // A race can make a plain object of a part.
             Intent::WritePart(part) if self.before.orphans().any(|orphan| orphan.key() == *part) => {
-                self.ledger.orphaned.clone()
+                self.promises.orphaned.clone()
             }
             Intent::WritePart(_)
             | Intent::SetCertificate(_)
@@ -141,7 +141,7 @@ impl Step<'_> {
 
     /// The services that may have this Secret as their certificate. The model does not know those of orphans and of ACME.
     fn users_of_secret(&self, namespace: &str, secret: &str) -> BTreeSet<ServiceName> {
-        let mut users = self.ledger.orphaned.clone();
+        let mut users = self.promises.orphaned.clone();
         for (name, service) in &self.before.services {
             if service.spec["certificate"] == secret || service.spec["acme"] == true {
                 users.insert(name.clone());

@@ -1,4 +1,4 @@
-//! What a service's JSON promises its clients. It follows the manual, and uses no code of the product.
+//! The outcome for each client, from the JSON of a service. It follows the manual, and uses no code of the product.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};

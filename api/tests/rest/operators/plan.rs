@@ -1,4 +1,4 @@
-//! What a data plane with the compiled plan would give its clients.
+//! The outcome for each client, from the compiled plan.
 
 use std::collections::BTreeSet;
 

@@ -50,12 +50,12 @@ pub(super) struct Destination {
     pub(super) name: &'static str,
 }
 
-/// What the clients of one destination get.
+/// The outcome for the clients of one destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Outcome {
     pub(super) service: ServiceName,
     pub(super) refused: BTreeSet<Client>,
-    /// What the other clients get.
+    /// The servers or the redirect for the other clients.
     pub(super) target: Target,
     /// The domain of the certificate, if TLS is terminated.
     pub(super) certificate: Option<String>,

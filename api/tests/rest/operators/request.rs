@@ -81,7 +81,7 @@ pub(super) struct Change {
     pub(super) based_on: Option<Value>,
 }
 
-/// What a request says about the `spec` of one service.
+/// The write of a request to the `spec` of one service.
 #[derive(Clone)]
 pub(super) enum Write {
     Whole(Value),

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use super::cluster::Cluster;
 use super::generator::{Drawn, Generator, Profile};
 use super::invariants::{self, Rival, Rule, Step, Violation};
-use super::ledger::Ledger;
+use super::promises::Promises;
 use super::random::Random;
 use super::reach::ServiceName;
 use super::request::{Answer, Intent, Way};
@@ -34,7 +34,7 @@ pub(super) struct Report {
     pub(super) history: Vec<String>,
     /// The first failure of each rule.
     pub(super) failures: BTreeMap<Rule, Failure>,
-    pub(super) tally: Tally,
+    pub(super) counts: Counts,
 }
 
 pub(super) struct Failure {
@@ -47,7 +47,7 @@ pub(super) struct Failure {
 }
 
 #[derive(Default)]
-pub(super) struct Tally {
+pub(super) struct Counts {
     pub(super) sent: BTreeMap<Way, usize>,
     pub(super) accepted: BTreeMap<Way, usize>,
     /// The requests that another has overtaken with a change.
@@ -65,7 +65,7 @@ struct Run<'a> {
     /// Whether the model can no longer say what clients reach.
     is_over: bool,
     now: Rc<Snapshot>,
-    ledger: Ledger,
+    promises: Promises,
     report: Report,
 }
 
@@ -80,7 +80,7 @@ pub(super) async fn play(seed: u64, steps: &[u64], options: Options) -> Report {
         step: 0,
         kind: String::new(),
         is_over: false,
-        ledger: Ledger::new(&now),
+        promises: Promises::new(&now),
         now,
         report: Report::default(),
         profile,
@@ -117,7 +117,7 @@ impl Run<'_> {
             profile: &self.profile,
             cluster: self.cluster,
             now: &self.now,
-            ledger: &self.ledger,
+            promises: &self.promises,
         };
         generator.draw(rival).await
     }
@@ -175,9 +175,9 @@ impl Run<'_> {
 
     async fn rebuild(&mut self) {
         self.report.history.push("an empty cluster gets an export".to_owned());
-        self.report.tally.rebuilds += 1;
+        self.report.counts.rebuilds += 1;
         self.kind = "Rebuild".to_owned();
-        let verdict = invariants::rebuild(self.cluster, &self.now, &self.ledger, self.options.checks_addresses).await;
+        let verdict = invariants::rebuild(self.cluster, &self.now, &self.promises, self.options.checks_addresses).await;
         self.note(verdict.err());
     }
 
@@ -192,14 +192,14 @@ impl Run<'_> {
             self.now = Rc::new(Snapshot::take(self.cluster, Some(&before)).await);
         }
         self.is_over |= loses_single_writer(&before, &self.now);
-        let ledger = self.ledger.clone();
+        let promises = self.promises.clone();
         let after = Rc::clone(&self.now);
         let mut step = Step {
             request: &drawn.request,
             answer,
             before: &before,
             after: &after,
-            ledger: &ledger,
+            promises: &promises,
             rival,
             checks_addresses: self.options.checks_addresses,
         };
@@ -215,7 +215,7 @@ impl Run<'_> {
                 violations.clear();
             }
         }
-        self.ledger.record(&step);
+        self.promises.record(&step);
         self.log(drawn, &step);
         if !self.is_over {
             self.note(violations);
@@ -224,10 +224,10 @@ impl Run<'_> {
     }
 
     fn log(&mut self, drawn: &Drawn, step: &Step<'_>) {
-        let tally = &mut self.report.tally;
-        *tally.sent.entry(drawn.way).or_default() += 1;
-        *tally.accepted.entry(drawn.way).or_default() += usize::from(step.answer.is_success());
-        tally.overtaken += usize::from(step.rival.is_some());
+        let counts = &mut self.report.counts;
+        *counts.sent.entry(drawn.way).or_default() += 1;
+        *counts.accepted.entry(drawn.way).or_default() += usize::from(step.answer.is_success());
+        counts.overtaken += usize::from(step.rival.is_some());
         let mut line = format!("{:?} {} -> {}", drawn.way, drawn.request, step.answer);
         if step.after.revision() > step.before.revision() {
             line += &format!("revision {}", step.after.revision());

@@ -22,9 +22,9 @@ use super::spec::{text, texts};
 pub(super) struct Snapshot {
     pub(super) state: Arc<State>,
     pub(super) services: BTreeMap<ServiceName, Service>,
-    /// What the model expects.
+    /// The outcomes that the model expects.
     pub(super) claims: BTreeMap<Destination, Vec<Claim>>,
-    /// What the plan does.
+    /// The outcomes in the plan.
     pub(super) reach: Reach,
     plan: Plan,
 }

@@ -49,7 +49,7 @@ impl Generator<'_> {
         let stored = self.now.services.get(service);
         let annotation = stored.and_then(|stored| stored.metadata["annotations"][LAST_APPLIED].as_str());
         let earlier: Value = annotation.map_or(Value::Null, |text| serde_json::from_str(text).expect("JSON"));
-        let file = match self.ledger.kubectl_files.get(service) {
+        let file = match self.promises.kubectl_files.get(service) {
             Some(same) if self.random.chance(40) => same.clone(),
             _ => self.file(service),
         };
@@ -161,7 +161,7 @@ impl Generator<'_> {
 
     /// A file for a service. It starts from what is stored, or from the last file, which lacks the patches since.
     fn file(&mut self, service: &ServiceName) -> Value {
-        let last_file = self.ledger.files.get(service);
+        let last_file = self.promises.files.get(service);
         let stored = self.now.spec(service);
         let base = match self.random.below(10) {
             0 => None,

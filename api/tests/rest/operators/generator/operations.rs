@@ -86,7 +86,7 @@ impl Generator<'_> {
 
     /// It never undoes the revision that has prepared the cluster.
     pub(super) fn rollback(&mut self, user: User) -> Request {
-        let prepared = self.ledger.first_revision();
+        let prepared = self.promises.first_revision();
         let recent = self.now.revision().saturating_sub(self.random.below(4) as u64);
         let spec = match self.random.below(4) {
             0 => json!({ "toRevision": recent.saturating_sub(1).max(prepared) }),
@@ -98,7 +98,7 @@ impl Generator<'_> {
     }
 
     pub(super) fn confirm(&mut self, user: User) -> Request {
-        let revision = self.random.pick(&Vec::from_iter(self.ledger.pending.keys()));
+        let revision = self.random.pick(&Vec::from_iter(self.promises.pending.keys()));
         let body = json!({"metadata": {"name": "confirm"}, "spec": {"revision": revision}});
         Request::new(
             user,
@@ -110,7 +110,7 @@ impl Generator<'_> {
     }
 
     pub(super) fn deadline(&self) -> Request {
-        let oldest = self.ledger.pending.keys().next().expect("a pending revision");
+        let oldest = self.promises.pending.keys().next().expect("a pending revision");
         Request::new(
             User::Admin,
             Method::POST,

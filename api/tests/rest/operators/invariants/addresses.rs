@@ -67,7 +67,7 @@ fn newcomer<'a>(step: &Step<'a>) -> Option<(&'a ServiceName, &'a Service)> {
     let (name, service) = created(step).next()?;
     let is_alone = step.writes().len() == 1 && step.deletions().is_empty() && step.before.orphans().next().is_none();
     let has_existed = step
-        .ledger
+        .promises
         .revisions
         .values()
         .any(|then| then.services.contains_key(name));

@@ -95,7 +95,7 @@ fn parts_have_their_service(step: &Step<'_>) -> Verdict {
                 service.is_some_and(|service| text(&service.metadata["uid"]) == owner.uid.0)
             }
             None => {
-                let mut orphaned = step.ledger.orphaned.clone();
+                let mut orphaned = step.promises.orphaned.clone();
                 if step.request.orphans() {
                     orphaned.extend(step.named());
                 }

@@ -170,7 +170,7 @@ pub(crate) fn dry_run_predicts(tried: &Answer, has_changed: bool, written: &Answ
     Ok(())
 }
 
-/// What the answer to a write of a service, a ChangeSet or a Rollback says about the result.
+/// The result that the answer to a write of a service, a ChangeSet or a Rollback reports.
 fn claims_of(body: &Value) -> Value {
     let status = &body["status"];
     let objects = items(&status["objects"]).map(|one| json!([one["result"], one["object"]["spec"]]));

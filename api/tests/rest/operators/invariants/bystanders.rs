@@ -92,7 +92,9 @@ fn more_specific_site<'a>(step: &Step<'a>, destination: &Destination, old: &Outc
 }
 
 fn is_orphan_taking_over(step: &Step<'_>, old: &Outcome, new: &Outcome) -> bool {
-    new.service != old.service && step.ledger.orphaned.contains(&new.service) && step.after.spec(&new.service).is_none()
+    new.service != old.service
+        && step.promises.orphaned.contains(&new.service)
+        && step.after.spec(&new.service).is_none()
 }
 
 /// Only an administrator may give a name from under a wildcard to another namespace.
@@ -109,7 +111,7 @@ fn check_permission(step: &Step<'_>, destination: &Destination, old: &Outcome, t
     }
     let hostnames = texts(&step.after.services[taker].spec["hostnames"]);
     let is_granted = |name: &&str| {
-        step.ledger
+        step.promises
             .granted
             .contains(&(taker.namespace.clone(), (*name).to_owned()))
     };

@@ -154,7 +154,7 @@ fn versions_protect_changes(step: &Step<'_>) -> Verdict {
 
 /// kubectl sends no request if the service has what its file has. So the API either makes it send one, or never removes a field for it.
 fn kubectl_is_consistent(step: &Step<'_>) -> Verdict {
-    match (step.ledger.kubectl_removes, kubectl_removes_omitted_fields(step)) {
+    match (step.promises.kubectl_removes, kubectl_removes_omitted_fields(step)) {
         (Some(earlier), Some(now)) if earlier != now => {
             let detail = format!("this apply {} it", if now { "removes" } else { "keeps" });
             violated(

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::{Check, Step, Verdict, violated};
 use crate::rest::operators::cluster::Cluster;
 use crate::rest::operators::export::export;
-use crate::rest::operators::ledger::{AtDeadline, Ledger};
+use crate::rest::operators::promises::{AtDeadline, Promises};
 use crate::rest::operators::reach::ServiceName;
 use crate::rest::operators::request::{Intent, Request, User};
 use crate::rest::operators::snapshot::{Service, Snapshot, name_of};
@@ -24,7 +24,7 @@ pub(super) const CHECKS: &[Check] = &[
 
 fn changes_can_be_undone(step: &Step<'_>) -> Verdict {
     let is_undo = matches!(step.request.intent, Intent::Rollback) && step.request.body["spec"] == json!({});
-    let is_forced = step.ledger.forced.contains(&step.before.revision());
+    let is_forced = step.promises.forced.contains(&step.before.revision());
     if is_undo && step.request.user == User::Admin && !is_forced && step.rival.is_none() && !step.answer.is_success() {
         return violated(7, "the latest change cannot be undone", step.answer.to_string());
     }
@@ -36,7 +36,7 @@ fn rollbacks_restore(step: &Step<'_>) -> Verdict {
         return Ok(());
     }
     let status = &step.answer.body["status"];
-    let then = &step.ledger.revisions[&status["toRevision"].as_u64().expect("a revision")];
+    let then = &step.promises.revisions[&status["toRevision"].as_u64().expect("a revision")];
     let undoes_one = step.request.body["spec"].get("revision").is_some();
     let has_seen_all = step.request.user == User::Admin && status["fromRevision"] == step.before.revision();
     let is_complete = !undoes_one && has_seen_all && items(&status["skipped"]).next().is_none();
@@ -67,12 +67,12 @@ fn deadlines_restore(step: &Step<'_>) -> Verdict {
     let Intent::Deadline(revision) = step.request.intent else {
         return Ok(());
     };
-    let then = &step.ledger.revisions[&(revision - 1)];
+    let then = &step.promises.revisions[&(revision - 1)];
     // A later change may stand in the way. The revision then stays pending, and says why.
     let pending = step.after.state.history().unconfirmed().get(revision);
     let is_latest = step.before.revision() == revision;
     let reports_failure = pending.is_some_and(|pending| pending.failure.is_some()) && !is_latest;
-    for (service, fate) in &step.ledger.pending[&revision] {
+    for (service, fate) in &step.promises.pending[&revision] {
         let not_restored = spec_difference(service, then, step.after);
         let not_kept = spec_difference(service, step.before, step.after);
         match (fate, not_restored, not_kept) {
@@ -109,7 +109,7 @@ fn exports_change_nothing(step: &Step<'_>) -> Verdict {
 }
 
 /// Applies an export to an empty cluster. Unless addresses are checked, each service in it names those that it has.
-pub(crate) async fn rebuild(cluster: &Cluster, now: &Snapshot, ledger: &Ledger, checks_addresses: bool) -> Verdict {
+pub(crate) async fn rebuild(cluster: &Cluster, now: &Snapshot, promises: &Promises, checks_addresses: bool) -> Verdict {
     let mut objects = export(cluster, now).await;
     for object in objects.iter_mut().filter(|object| object["kind"] == "ExposedService") {
         let service = &now.services[&name_of(object)];
@@ -129,7 +129,7 @@ pub(crate) async fn rebuild(cluster: &Cluster, now: &Snapshot, ledger: &Ledger, 
     let has_pool = now.state.list(Kind::IpAddressPool, None, None).next().is_some();
     let may_move = !checks_addresses && has_pool && now.services.values().any(|service| service.addresses.is_empty());
     // What needed the option when it was written needs it again.
-    if !is_sound || may_move || !ledger.forced.is_empty() {
+    if !is_sound || may_move || !promises.forced.is_empty() {
         request = request.with("ignoreProblems=true");
     }
     let empty = Cluster::empty();

@@ -1,4 +1,4 @@
-//! What the answers so far have promised, and what the users have in their files.
+//! The promises in the answers so far, and the files that the users have.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -13,7 +13,7 @@ use super::snapshot::Snapshot;
 use super::spec::{items, texts};
 
 #[derive(Clone, Default)]
-pub(super) struct Ledger {
+pub(super) struct Promises {
     /// The cluster just after each revision.
     pub(super) revisions: BTreeMap<u64, Rc<Snapshot>>,
     /// The revisions that were made with `ignoreProblems`.
@@ -32,7 +32,7 @@ pub(super) struct Ledger {
     pub(super) kubectl_removes: Option<bool>,
 }
 
-/// What a deadline does to a service.
+/// The effect of a deadline on a service.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum AtDeadline {
     Restored,
@@ -42,11 +42,11 @@ pub(super) enum AtDeadline {
     Either,
 }
 
-impl Ledger {
-    pub(super) fn new(prepared: &Rc<Snapshot>) -> Ledger {
-        Ledger {
+impl Promises {
+    pub(super) fn new(prepared: &Rc<Snapshot>) -> Promises {
+        Promises {
             revisions: BTreeMap::from([(prepared.revision(), Rc::clone(prepared))]),
-            ..Ledger::default()
+            ..Promises::default()
         }
     }
 
