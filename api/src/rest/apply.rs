@@ -184,13 +184,13 @@ impl<'a> Request<'a> {
         let live = before.encode(self.target.version);
         let earlier = Managers::decode(&meta.managed_fields).unwrap_or_default();
         let (value, managers) = match self.merge(&live, &self.config, earlier.clone(), self.force) {
-            Ok(merged) => merged,
-            Err(conflict) => {
+            Err(conflict) if conflict.code() == StatusCode::CONFLICT => {
                 let config = self
                     .config_with_stored_defaults(before, &live, &earlier)
                     .ok_or(conflict)?;
                 self.merge(&live, &config, earlier.clone(), self.force)?
             }
+            merged => merged?,
         };
         services::check_restrictions_stay(before, &value, |_| false)?;
         let mut object = match self.part {
