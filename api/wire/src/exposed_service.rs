@@ -84,7 +84,7 @@ pub struct ServiceServer {
 /// One entry of a service's `endpoints` or `standby`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ServiceEndpoint {
-    /// What selects it in `weights` and `removeEndpoints`: HOST:PORT, or HOST if it has several ports of the service.
+    /// Its name in `weights` and `removeEndpoints`: HOST:PORT, or HOST if it has several ports of the service.
     pub address: String,
     /// The name of its server, if it has one.
     #[serde(skip_serializing_if = "Option::is_none")]

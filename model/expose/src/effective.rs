@@ -8,7 +8,7 @@ use guideway_resources::resource::{AffinityType, Backend, BackendEndpoint, Backe
 use crate::check;
 use crate::endpoints::shown;
 
-/// What the fields of a service amount to.
+/// The settings in force that follow from the fields of a service.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Effective {
     /// The entries of `endpoints`, and then those of `standby`.

@@ -102,6 +102,13 @@ fn client_policy_fields_reach_data_plane() {
 }
 
 #[test]
+fn an_authorization_without_rules_is_accepted_as_the_api_returns_it() {
+    let kind = Kind::ClientTrafficPolicy;
+    let stored = accept(kind, &client("authorization: {defaultAction: Allow}"));
+    assert_eq!(decode(kind, stored.encode(kind.info().version)).ok(), Some(stored));
+}
+
+#[test]
 fn empty_client_policy_has_default_settings() {
     let Object::ClientTrafficPolicy(empty) = accept(Kind::ClientTrafficPolicy, &client("")) else {
         panic!("a ClientTrafficPolicy")

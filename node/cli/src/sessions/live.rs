@@ -249,7 +249,7 @@ pub(super) mod tests {
                 "listener": {"namespace": "shop", "gateway": "front", "name": "postgres"}, "route": "shop/db", "endpoint": "192.168.101.201:15432"
             },
             "status": {
-                "state": "Established", "ageSeconds": 599, "idleSeconds": 599,
+                "id": "00000000000000a1", "state": "Established", "ageSeconds": 599, "idleSeconds": 599,
                 "bytesPerSecond": 0, "rates": {"bytesFromClient": 1 << 20, "bytesFromEndpoint": 1 << 21, "measuredMilliseconds": 2000},
                 "bytesFromClient": from_client, "bytesFromEndpoint": from_endpoint, "choice": {"reason": "table", "message": ""}
             }

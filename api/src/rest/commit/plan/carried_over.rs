@@ -1,4 +1,4 @@
-//! What the parts of a changed service keep of their stored versions, although it does not follow from the service.
+//! The fields that the parts of a changed service keep from their stored versions, although they do not follow from the service.
 
 use std::sync::Arc;
 

@@ -9,7 +9,7 @@ use crate::lifetime::SECOND;
 
 /// The findings of up to so many routes are always new.
 const FEW_ROUTES: usize = 256;
-/// Those of more are reused for so many times as long as they took.
+/// The findings of more routes are reused for this many times as long as they took to compute.
 const REUSE_FACTOR: i64 = 300;
 const LONGEST_REUSE: i64 = 5 * SECOND;
 

@@ -137,11 +137,6 @@ fn invalid_client_policies_are_rejected() {
             "0: must be between 1 and 1000",
         ),
         (
-            "authorization: {defaultAction: Allow, rules: []}",
-            "spec.authorization.rules",
-            "0 entries: must be at least 1",
-        ),
-        (
             "authorization: {rules: [{action: Allow, principal: {clientCIDRs: [10.0.0.0/8, 10.0.0.0/33]}}]}",
             "spec.authorization.rules[0].principal.clientCIDRs[1]",
             "\"10.0.0.0/33\": must be an address such as 10.0.0.7, or a CIDR such as 10.0.0.0/8",

@@ -69,7 +69,7 @@ fn node_changes_do_not_raise_level() {
     }
     assert_eq!(world.apply(Command::RemoveNode { node: NodeId(2) }), Outcome::Done);
     assert_eq!(world.state.level(), level::PREVIOUS);
-    assert!(snapshot_header(&world).contains("\"version\":8,"));
+    assert!(snapshot_header(&world).contains("\"version\":9,"));
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn finalize_needs_all_members_upgraded() {
     assert_eq!(world.state.check_level(&FINALIZE), Ok(()));
     assert_eq!(world.apply(FINALIZE), Outcome::Done);
     assert_eq!(world.state.level(), level::CURRENT);
-    assert!(snapshot_header(&world).contains("\"version\":9,"));
+    assert!(snapshot_header(&world).contains("\"version\":10,"));
 }
 
 #[test]
