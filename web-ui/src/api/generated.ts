@@ -4286,8 +4286,8 @@ export interface components {
             keyAuthorization: string;
         };
         /**
-         * @description guideway.dev/v1alpha1 ExposedService: a service as one object. Its Gateway, routes, Backend and policies are derived from it, and a
-         *     request needs the permissions for those.
+         * @description guideway.dev/v1alpha1 ExposedService: a service as one object. Its Gateway, routes, Backend and policies are derived from it, and
+         *     cannot be written.
          */
         "dev.guideway.v1alpha1.ExposedService": {
             /** @description Group and version of the object's schema. */
@@ -4333,7 +4333,7 @@ export interface components {
                 }[];
                 /** @description The entries of `spec.endpoints` and then of `spec.standby`, with their weights. */
                 endpoints?: {
-                    /** @description What selects it in `weights` and `removeEndpoints`: HOST:PORT, or HOST if it has several ports of the service. */
+                    /** @description Its name in `weights` and `removeEndpoints`: HOST:PORT, or HOST if it has several ports of the service. */
                     address?: string;
                     /** @description The name of its server, if it has one. */
                     server?: string;
@@ -4450,9 +4450,12 @@ export interface components {
              *     an address of a pool with autoAssign, or else the nodes' own.
              */
             addresses?: string[];
-            /** @description The addresses and CIDRs of the clients to admit, or `any`. It must not be empty. Default: those that the nodes' firewalls admit. */
+            /**
+             * @description The addresses and CIDRs of the clients to admit, or `any`. It must not be empty. Default: those that the nodes' firewalls admit.
+             *     To remove a stored list, write `[any]`.
+             */
             allow?: string[];
-            /** @description The addresses and CIDRs of the clients to refuse. If `allow` has a client too, the longer prefix decides. */
+            /** @description The addresses and CIDRs of the clients to refuse. If `allow` has a client too, the longer prefix decides. To remove a stored list, write `[]`. */
             deny?: string[];
             /** @description The health check, as `guideway expose --check` takes it, such as `postgresql` or `http:/healthz`. Default: tcp, or passive for UDP. */
             check?: string;
