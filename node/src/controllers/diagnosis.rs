@@ -132,6 +132,7 @@ impl Diagnosis {
         let applied = self.consensus.watch();
         let (mut detector, mut pending) = (Detector::default(), PendingRoutes::default());
         let mut proxied = ProxiedCounts::default();
+        let mut followed = Arc::clone(&applied.borrow().state);
         let mut samples = tokio::time::interval(POLL_INTERVAL);
         samples.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -146,9 +147,9 @@ impl Diagnosis {
                 kernel::datagrams_without_socket(),
             );
             if is_active {
-                let state = Arc::clone(&applied.borrow().state);
+                let before = std::mem::replace(&mut followed, Arc::clone(&applied.borrow().state));
                 detector.follow_changes(started.elapsed().as_secs(), |subject| {
-                    service_generation(&state, subject)
+                    service_generation(&followed, subject) > service_generation(&before, subject)
                 });
             }
             let mut found = self.findings(&detector, &mut proxied).await;
@@ -179,10 +180,12 @@ impl Diagnosis {
     }
 }
 
-/// `None` if the listener belongs to no service.
-fn service_generation(state: &State, subject: &Subject) -> Option<i64> {
-    let service = state.service_of(state.get(&subject.listener.owner())?)?;
-    Some(service.meta().generation)
+/// The first generation if the listener belongs to no service, since a new service corrects nothing.
+fn service_generation(state: &State, subject: &Subject) -> i64 {
+    let service = state
+        .get(&subject.listener.owner())
+        .and_then(|gateway| state.service_of(gateway));
+    service.map_or(1, |service| service.meta().generation)
 }
 
 fn finding(cause: Cause, detail: String) -> Finding {

@@ -40,8 +40,6 @@ struct RouteState {
     /// Net sessions admitted while a limit was refusing others.
     admitted: Window<u64>,
     found: BTreeMap<Cause, ActiveDiagnosis>,
-    /// The generation of its service when the window started.
-    generation: Option<i64>,
 }
 
 /// An active diagnosis.
@@ -109,12 +107,10 @@ impl Detector {
         }
     }
 
-    /// Forgets the failures of each pair whose service has another generation than at the last call.
-    pub(super) fn follow_changes(&mut self, now: u64, generation_of: impl Fn(&Subject) -> Option<i64>) {
+    /// Forgets the failures up to the last sample of each pair whose service has changed.
+    pub(super) fn follow_changes(&mut self, now: u64, has_changed: impl Fn(&Subject) -> bool) {
         for (subject, route_state) in &mut self.subjects {
-            let generation = generation_of(subject);
-            let earlier = std::mem::replace(&mut route_state.generation, generation);
-            if earlier.is_some() && earlier != generation {
+            if has_changed(subject) {
                 route_state.restart(now);
             }
         }
@@ -142,7 +138,6 @@ impl RouteState {
             earlier_requests: [0; 2],
             admitted: Window::starting(now.saturating_sub(1), 0),
             found: BTreeMap::new(),
-            generation: None,
         }
     }
 

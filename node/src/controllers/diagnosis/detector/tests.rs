@@ -16,14 +16,13 @@ fn subject() -> Subject {
 #[test]
 fn a_change_of_the_service_ends_its_diagnoses_until_they_recur() {
     let mut fixture = Fixture::default();
-    let change_to = |fixture: &mut Fixture, generation| {
-        fixture.detector.follow_changes(fixture.now, |_| Some(generation));
+    let follow = |fixture: &mut Fixture, has_changed| {
+        fixture.detector.follow_changes(fixture.now, |_| has_changed);
         fixture.second(Cause::NoEndpoints, 0, 0)
     };
     fixture.second(Cause::NoEndpoints, 6, 6);
-    assert_eq!(change_to(&mut fixture, 1), [Cause::NoEndpoints]);
-    assert_eq!(change_to(&mut fixture, 1), [Cause::NoEndpoints]);
-    assert_eq!(change_to(&mut fixture, 2), []);
+    assert_eq!(follow(&mut fixture, false), [Cause::NoEndpoints]);
+    assert_eq!(follow(&mut fixture, true), []);
     assert_eq!(fixture.seconds(30, Cause::NoEndpoints, 0, 0), []);
     assert_eq!(fixture.second(Cause::NoEndpoints, 3, 3), [Cause::NoEndpoints]);
 }
