@@ -12,7 +12,7 @@ mod wildcards;
 use std::sync::Arc;
 
 use guideway_resources::{Kind, Object, ObjectKey, level};
-use guideway_state::command::Fault;
+use guideway_state::command::{Expectation, Fault};
 use guideway_state::history::{Author, Safeguards};
 use guideway_state::serving::ChangeEffect;
 use guideway_state::{Command, Outcome, Refusal, State};
@@ -156,13 +156,15 @@ impl Commit<'_> {
         let audited = steps.iter().enumerate().filter(|(_, step)| is_audited(step));
         let lines =
             Vec::from_iter(audited.map(|(place, step)| (Planned::of(&step.command, state), &step.target, place)));
-        let mut command = together(steps);
-        if let Command::Together(commands) = &mut command
-            && !self.unchanged.is_empty()
-            && state.level() >= level::EXPECTED_VERSIONS
-        {
-            commands.push(Command::Expect(self.unchanged.to_vec()));
-        }
+        let mut expectation = check
+            .as_ref()
+            .map(|_| check::certificates_read(state, steps))
+            .unwrap_or_default();
+        expectation.versions.extend_from_slice(self.unchanged);
+        let command = match expectation == Expectation::default() || state.level() < level::EXPECTED_VERSIONS {
+            true => together(steps),
+            false => Command::Together(commands(steps).chain([Command::Expect(expectation)]).collect()),
+        };
         let _turn = server.queue_write(caller, &command).await;
         let prediction = losses::predict(server, caller, &command).await?;
         let mut command = self.authored(command, &prediction.effect);
@@ -295,7 +297,11 @@ fn together(steps: &[Step]) -> Command {
     if is_one_object(steps) {
         return steps[0].command.clone();
     }
-    Command::Together(proposed(steps).map(|step| step.command.clone()).collect())
+    Command::Together(commands(steps).collect())
+}
+
+fn commands(steps: &[Step]) -> impl Iterator<Item = Command> {
+    proposed(steps).map(|step| step.command.clone())
 }
 
 /// The result of each step. `objects` has those of the proposed steps, or none if nothing was proposed.

@@ -164,5 +164,5 @@ pub const SINGULAR_SESSION: u32 = 12;
 /// name `exposedservices`, and a part may have a qualified name.
 pub const READ_ONLY_PARTS: u32 = 13;
 
-/// Introduced `Command::Expect`, by which a change depends on services that it leaves as they are.
+/// Introduced `Command::Expect`, by which a change depends on objects that it does not write.
 pub const EXPECTED_VERSIONS: u32 = 13;

@@ -382,8 +382,17 @@ pub enum Command {
         /// The write; its outcome is that of this command.
         command: Box<Command>,
     },
-    /// Changes nothing, and is refused as a conflict unless each object has this `resourceVersion`. Needs cluster level 13.
-    Expect(Vec<(ObjectKey, u64)>),
+    /// Changes nothing, and is refused as a conflict if the state is no longer as its proposer has read it. Needs cluster level 13.
+    Expect(Expectation),
+}
+
+/// The objects that a change depends on without writing them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Expectation {
+    /// Each object has this `resourceVersion`, or with 0 does not exist.
+    pub versions: Vec<(ObjectKey, u64)>,
+    /// No ExposedService with this Secret as its certificate has been written after this `resourceVersion`.
+    pub certificates: Vec<(ObjectKey, u64)>,
 }
 
 /// A failed condition of a service's part.

@@ -485,10 +485,16 @@ mod tests {
                 }],
                 command: Box::new(Command::Together(Vec::new())),
             },
-            Command::Expect(vec![(
-                guideway_resources::name::Name::new("default", "web").key(Kind::ExposedService),
-                7,
-            )]),
+            Command::Expect(crate::command::Expectation {
+                versions: vec![(
+                    guideway_resources::name::Name::new("default", "web").key(Kind::ExposedService),
+                    7,
+                )],
+                certificates: vec![(
+                    guideway_resources::name::Name::new("default", "web").key(Kind::Secret),
+                    8,
+                )],
+            }),
         ]
     }
 

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use guideway_expose::Naming;
+use guideway_resources::name::Name;
 use guideway_resources::{Kind, Object, ObjectKey, parts};
 use guideway_state::State;
-use guideway_state::command::Fault;
+use guideway_state::command::{Expectation, Fault};
 use guideway_state::serving::{self, ChangeEffect, Obstacle};
 use guideway_wire::change_set::ApplyResult;
 
@@ -141,6 +142,34 @@ impl Check {
         [service, &gateway]
             .into_iter()
             .any(|key| rollout::may_get(state, &self.caller, key))
+    }
+}
+
+/// The check compares certificates with hostnames, which no condition shows. So a service and its Secret must not change at once.
+pub(super) fn certificates_read(state: &State, steps: &[Step]) -> Expectation {
+    let (mut read, mut written) = (BTreeSet::new(), Vec::new());
+    for step in steps {
+        match step.written() {
+            Some(Object::ExposedService(service)) => {
+                let names = service.spec.certificate.iter();
+                read.extend(names.map(|name| Name::new(&service.metadata.namespace, name).key(Kind::Secret)));
+            }
+            Some(Object::Secret(_)) => written.push(step.key()),
+            _ => {}
+        }
+    }
+    for step in steps {
+        read.remove(&step.key());
+    }
+    let with_version = |key: &ObjectKey| {
+        (
+            key.clone(),
+            state.get(key).map_or(0, |stored| stored.meta().resource_version),
+        )
+    };
+    Expectation {
+        versions: read.iter().map(with_version).collect(),
+        certificates: written.into_iter().map(|key| (key, state.revision())).collect(),
     }
 }
 

@@ -192,6 +192,10 @@ impl Run<'_> {
             self.now = Rc::new(Snapshot::take(self.cluster, Some(&before)).await);
         }
         self.is_over |= loses_single_writer(&before, &self.now);
+        // A manifest of a part whose service has just been deleted creates a plain object, of which the model knows nothing.
+        if let Intent::WritePart(key) = &drawn.request.intent {
+            self.is_over |= before.state.get(key).is_none() && self.now.state.get(key).is_some();
+        }
         let promises = self.promises.clone();
         let after = Rc::clone(&self.now);
         let mut step = Step {

@@ -115,17 +115,6 @@ impl State {
         Ok(effect)
     }
 
-    fn check_versions(&self, versions: Vec<(ObjectKey, u64)>) -> Result<(), Refusal> {
-        for (key, version) in versions {
-            let actual = self.get(&key).map_or(0, |stored| stored.meta().resource_version);
-            if actual != version {
-                let expected = Some(version);
-                return Err(Refusal::Conflict { key, expected, actual });
-            }
-        }
-        Ok(())
-    }
-
     /// Executes commands in order, and rolls all back if one is refused.
     fn execute_batch(&mut self, commands: Vec<Command>, batch: &mut Batch) -> Result<Effect, Refusal> {
         let before = self.clone();
@@ -346,7 +335,7 @@ impl State {
             Command::ExpireSwitchover { backend, seen } => {
                 self.expire_switchover(batch, &backend, &seen).map(|()| Effect::Nothing)
             }
-            Command::Expect(versions) => self.check_versions(versions).map(|()| Effect::Nothing),
+            Command::Expect(expectation) => self.check_expectation(expectation).map(|()| Effect::Nothing),
             Command::StoreServices(services) => self.store_services(batch, services).map(|()| Effect::Nothing),
             Command::SetTimeBack { to } => {
                 self.set_time_back(batch, to);

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use guideway_resources::kind::Kind;
 use guideway_resources::meta::{Condition, ConditionStatus};
 use guideway_resources::object::Object;
 use guideway_resources::parts;
@@ -12,7 +13,7 @@ use guideway_status::condition::{ACCEPTED, CONFLICTED, HEALTHY, PROGRAMMED, RESO
 use imbl::ordmap::DiffItem;
 
 use super::State;
-use crate::command::{Command, Fault, Proposal};
+use crate::command::{Command, Expectation, Fault, Proposal};
 use crate::outcome::{Outcome, Refusal};
 
 impl State {
@@ -60,6 +61,30 @@ impl State {
             expected: None,
             actual: 0,
         })
+    }
+
+    pub(super) fn check_expectation(&self, expectation: Expectation) -> Result<(), Refusal> {
+        let conflict = |key, version, actual| {
+            let expected = Some(version);
+            Err(Refusal::Conflict { key, expected, actual })
+        };
+        for (key, version) in expectation.versions {
+            let actual = self.get(&key).map_or(0, |stored| stored.meta().resource_version);
+            if actual != version {
+                return conflict(key, version, actual);
+            }
+        }
+        for (secret, version) in expectation.certificates {
+            for object in self.list(Kind::ExposedService, Some(&secret.namespace), None) {
+                if let Object::ExposedService(service) = object
+                    && service.metadata.resource_version > version
+                    && service.spec.certificate.as_ref() == Some(&secret.name)
+                {
+                    return conflict(object.key(), version, service.metadata.resource_version);
+                }
+            }
+        }
+        Ok(())
     }
 }
 
