@@ -10,7 +10,7 @@ use super::{Check, Step, Verdict, violated};
 use crate::rest::operators::cluster::Cluster;
 use crate::rest::operators::export::export;
 use crate::rest::operators::promises::{AtDeadline, Promises};
-use crate::rest::operators::reach::ServiceName;
+use crate::rest::operators::reach::{Destination, ServiceName};
 use crate::rest::operators::request::{Intent, Request, User};
 use crate::rest::operators::snapshot::{Service, Snapshot, name_of};
 use crate::rest::operators::spec::{self, items};
@@ -58,7 +58,7 @@ fn rollbacks_restore(step: &Step<'_>) -> Verdict {
             "a rollback gives a service other addresses",
             "a rollback does not restore what clients reach",
         ];
-        return same_behaviour(then, step.after, step.checks_addresses, rules);
+        return same_behaviour(then, step.after, Some(step), step.checks_addresses, rules);
     }
     Ok(())
 }
@@ -89,7 +89,7 @@ fn deadlines_restore(step: &Step<'_>) -> Verdict {
             "a deadline gives a service other addresses",
             "a deadline does not restore what clients reach",
         ];
-        return same_behaviour(then, step.after, step.checks_addresses, rules);
+        return same_behaviour(then, step.after, Some(step), step.checks_addresses, rules);
     }
     Ok(())
 }
@@ -147,7 +147,7 @@ pub(crate) async fn rebuild(cluster: &Cluster, now: &Snapshot, promises: &Promis
             "a rebuilt cluster gives a service other addresses",
             "a rebuilt cluster behaves differently",
         ];
-        return same_behaviour(now, &rebuilt, checks_addresses, rules);
+        return same_behaviour(now, &rebuilt, None, checks_addresses, rules);
     }
     Ok(())
 }
@@ -162,7 +162,13 @@ fn spec_difference(service: &ServiceName, expected: &Snapshot, actual: &Snapshot
 }
 
 /// The clients of every service that was sound get what they got. The rules are those for its addresses, and for the rest.
-fn same_behaviour(then: &Snapshot, now: &Snapshot, checks_addresses: bool, rules: [&'static str; 2]) -> Verdict {
+fn same_behaviour(
+    then: &Snapshot,
+    now: &Snapshot,
+    rollback: Option<&Step<'_>>,
+    checks_addresses: bool,
+    rules: [&'static str; 2],
+) -> Verdict {
     let [address_rule, behaviour_rule] = rules;
     let mut has_moved = false;
     for (name, old) in &then.services {
@@ -184,7 +190,7 @@ fn same_behaviour(then: &Snapshot, now: &Snapshot, checks_addresses: bool, rules
     }
     for (destination, old) in then.reach.iter().filter(|(_, old)| then.is_sound(&old.service)) {
         let new = now.reach.get(destination);
-        if new != Some(old) {
+        if new != Some(old) && !rollback.is_some_and(|step| yields_to_rival(step, then, destination, &old.service)) {
             return violated(
                 7,
                 behaviour_rule,
@@ -193,4 +199,24 @@ fn same_behaviour(then: &Snapshot, now: &Snapshot, checks_addresses: bool, rules
         }
     }
     Ok(())
+}
+
+/// Invariant 3 comes first: a rival that was forced onto the port of a service, and has got it since, keeps its clients. The restored
+/// service must then report its problem.
+fn yields_to_rival(step: &Step<'_>, then: &Snapshot, destination: &Destination, service: &ServiceName) -> bool {
+    let socket = |one: &Destination| (one.address, one.is_udp, one.port);
+    let mut on_socket = step
+        .before
+        .reach
+        .iter()
+        .filter(|(other, _)| socket(other) == socket(destination));
+    let is_kept_by_rival = on_socket.any(|(other, held)| {
+        let stays = step
+            .after
+            .reach
+            .get(other)
+            .is_some_and(|kept| kept.service == held.service);
+        stays && held.service != *service && !then.is_sound(&held.service)
+    });
+    is_kept_by_rival && !step.after.is_sound(service)
 }
