@@ -91,10 +91,6 @@ fn shares_hostname(one: &ExposedServiceSpec, other: &ExposedServiceSpec) -> bool
             HostKey::of((name != "*").then_some(&name))
         })),
     };
-    // A redirect serves nothing but the way to a site.
-    if one.redirect_to_https && !other.redirect_to_https {
-        return false;
-    }
     let others = keys(other);
     keys(one)
         .iter()

@@ -113,3 +113,23 @@ async fn a_patch_does_not_replace_one_form_of_the_acl_with_the_other() {
     apply(&client, &file).await.expect(201);
     assert_eq!(parts_of(&cluster, "web"), before);
 }
+
+#[tokio::test]
+async fn a_redirect_that_replaces_a_restricted_site_must_say_so() {
+    let (_cluster, _server, client) = start().await;
+    let site = service("web", &json!({"hostnames": ["shop.test"], "deny": ["10.1.0.7"]}));
+    apply(&client, &site).await.expect(201);
+    let mut redirect = service("redirect", &json!({}));
+    redirect["spec"] = json!({"ports": [80], "redirectToHTTPS": true});
+    let replace = async |redirect: &Value| {
+        change(
+            &client,
+            "&ignoreProblems=true",
+            json!({"objects": [redirect], "deletions": [site]}),
+        )
+        .await
+    };
+    assert_refused(&replace(&redirect).await, 422, "deny: []");
+    redirect["spec"]["deny"] = json!([]);
+    replace(&redirect).await.expect(201);
+}
