@@ -1,5 +1,6 @@
 //! A change of services can be undone, or else it is refused.
 
+use guideway_resources::meta::UnixMillis;
 use serde_json::{Value, json};
 
 use super::{NAMESPACE, apply, assert_refused, change, parts_of, patch, path, roll_back, service, start};
@@ -68,4 +69,21 @@ async fn orphaned_parts_return_to_their_service_and_back() {
         (&restored["spec"], restored["metadata"].get("ownerReferences")),
         (&plain["spec"], None)
     );
+}
+
+#[tokio::test]
+async fn the_older_of_two_rivals_gets_its_port_back() {
+    let (cluster, _server, client) = start().await;
+    let rivals = [service("web", &json!({})), service("blog", &json!({}))];
+    for (rival, second) in rivals.iter().zip(1..) {
+        *cluster.clock.lock().expect("lock") = Some(UnixMillis(cluster.state().time().0 + second * 1000));
+        let forced = change(&client, "&ignoreProblems=true", json!({"objects": [rival]})).await;
+        forced.expect(201);
+    }
+    change(&client, "", json!({"deletions": rivals})).await.expect(201);
+    roll_back(&client, json!({})).await.expect(201);
+    for (name, is_down) in [("web", false), ("blog", true)] {
+        let status = client.get(&path(name)).await.expect(200)["status"].take();
+        assert_eq!(status["phase"] == "Down", is_down, "{name}: {status}");
+    }
 }
