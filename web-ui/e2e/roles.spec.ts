@@ -29,6 +29,9 @@ function restore(): void {
   for (const name of guideway("get drains,bans,rebalances -A -o name").split("\n").filter(Boolean))
     guideway(`delete ${name} -n shop`);
   guideway(`ban ${BANNED}`);
+  // A control may add a restriction, which only a file that says so removes.
+  const removals = "  deny: []\n  clientPolicy: {authorization: {defaultAction: Allow}}\n";
+  guideway("apply -f - --prune -n shop --force-conflicts", configuration.replace("  allow:\n", `${removals}$&`));
   guideway("apply -f - --prune -n shop --force-conflicts --wait", configuration);
   // The last revision is then one that every writer may undo.
   for (const seconds of [7, 5]) guideway(`expose web -n shop --check-interval ${seconds}s --no-wait`);
@@ -45,8 +48,7 @@ test.beforeAll(() => {
     `expose web -n shop --address ${given("ADDRESS")} --port 80 --to web-1=${first} --to web-2=${second} --allow any`,
   );
   guideway(`expose other --address ${given("ADDRESS")} --port 81 --to ${second} --allow any`);
-  // A control may add a list of denied clients, which only a file that says so removes.
-  configuration = guideway("export -n shop").replace("  allow:\n", "  deny: []\n  allow:\n");
+  configuration = guideway("export -n shop");
 });
 
 async function expectNoError(page: Page, where: string): Promise<void> {
